@@ -6,7 +6,7 @@ import (
 
 	"causeway/agent/internal/handover"
 	"causeway/agent/internal/peers"
-	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/addressplan"
 	"causeway/identity"
 	"causeway/observe/api"
 	"causeway/tunnel"
@@ -14,7 +14,7 @@ import (
 
 // networks returns the networks that an alias must not hide: the nodes of all
 // clusters, this node's routes, and masquerade.exclude.
-func (p *peeringPart) networks() (all []peering.Network, err error) {
+func (p *peeringPart) networks() (all []addressplan.Network, err error) {
 	routes, err := tunnel.ForeignHops()
 	if err != nil {
 		return nil, err
@@ -27,7 +27,7 @@ func (p *peeringPart) networks() (all []peering.Network, err error) {
 	}
 	for _, route := range routes {
 		to := route.To
-		all = append(all, peering.Network{
+		all = append(all, addressplan.Network{
 			Range: to, Via: route.Via, Use: "node " + p.cfg.Node.Name + " has a route to it", Pods: slices.Contains(pods, to),
 			// Under a ClusterMesh with native routing, one route may lead to all clusters' pods.
 			Assumed: p.cfg.Cluster.Standby && slices.ContainsFunc(p.cfg.Cluster.PodCIDRs, to.Overlaps),
@@ -43,12 +43,12 @@ func (p *peeringPart) networks() (all []peering.Network, err error) {
 	for _, to := range p.cfg.Masquerade.Exclude {
 		// One that is wider than any network, such as 240.0.0.0/4, shows none.
 		if to.Bits() >= identity.AliasCIDR.Bits() {
-			all = append(all, peering.Network{Range: to, Use: "masquerade.exclude names it", Assumed: true})
+			all = append(all, addressplan.Network{Range: to, Use: "masquerade.exclude names it", Assumed: true})
 		}
 	}
 	if p.cfg.Cluster.RouteByAddress {
 		for _, cidr := range identity.ForwarderCIDRs {
-			all = append(all, peering.Network{Range: cidr, Use: "it is reserved for external backends"})
+			all = append(all, addressplan.Network{Range: cidr, Use: "it is reserved for external backends"})
 		}
 	}
 	for row := range p.tables.Nodes.All(p.tables.DB.ReadTxn()) {
@@ -58,7 +58,7 @@ func (p *peeringPart) networks() (all []peering.Network, err error) {
 		}
 		for _, at := range []netip.Addr{n.Address, n.OtherAddress} {
 			if at.IsValid() {
-				all = append(all, peering.Network{
+				all = append(all, addressplan.Network{
 					Range: netip.PrefixFrom(at, at.BitLen()), Use: "node " + n.NodeName().String() + " has it",
 				})
 			}
@@ -68,7 +68,7 @@ func (p *peeringPart) networks() (all []peering.Network, err error) {
 }
 
 // networksToAvoid adds the CIDR from which the host would get no replies.
-func (p *peeringPart) networksToAvoid() ([]peering.Network, error) {
+func (p *peeringPart) networksToAvoid() ([]addressplan.Network, error) {
 	all, err := p.networks()
 	if err != nil {
 		return nil, err
@@ -76,7 +76,7 @@ func (p *peeringPart) networksToAvoid() ([]peering.Network, error) {
 
 	now, err := interfaces()
 	if now.Filtered.IsValid() {
-		all = append(all, peering.Network{Range: now.Filtered, Use: "Tailscale on node " + p.cfg.Node.Name + " drops it"})
+		all = append(all, addressplan.Network{Range: now.Filtered, Use: "Tailscale on node " + p.cfg.Node.Name + " drops it"})
 	}
 	return all, err
 }
@@ -87,12 +87,12 @@ func interfaces() (peers.Interfaces, error) {
 }
 
 // reached returns the addresses in some CIDRs that the node has exchanged traffic with.
-func (p *peeringPart) reached(within []netip.Prefix) (all []peering.Network) {
+func (p *peeringPart) reached(within []netip.Prefix) (all []addressplan.Network) {
 	if p.cfg.Cluster.Standby {
 		return nil // Cilium's ClusterMesh reaches the very pods of the peer.
 	}
 	for _, a := range p.datapath.reached.Within(within) {
-		all = append(all, peering.Network{
+		all = append(all, addressplan.Network{
 			Range: netip.PrefixFrom(a, a.BitLen()), Use: "node " + p.cfg.Node.Name + " has had a connection with it", Reached: true,
 		})
 	}
@@ -103,7 +103,7 @@ func (p *peeringPart) reached(within []netip.Prefix) (all []peering.Network) {
 func (p *peeringPart) aliasUsage() []api.ResourceUsage {
 	pool := p.cfg.Peering.Aliases
 	if len(pool) == 0 {
-		pool = peering.DefaultAliases
+		pool = addressplan.DefaultPool
 	}
 	size := func(cidr netip.Prefix) int {
 		if !cidr.Addr().Is4() {

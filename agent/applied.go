@@ -5,11 +5,12 @@ import (
 	"slices"
 
 	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/records"
 	"causeway/identity"
 )
 
 // applied implements [peering.Config.Applied].
-func (p *peersPart) applied(peer string, left leftovers) (a peering.Applied) {
+func (p *peersPart) applied(peer string, left leftovers) (a records.Applied) {
 	spoke := false
 	if c := p.store.channels.Get(peer); c != nil && !c.Local {
 		record := c.Peer()

@@ -7,11 +7,11 @@ import (
 	"slices"
 	"strings"
 
-	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/preflight"
 )
 
 // exposure describes how peers can reach this cluster through NAT.
-func (p *peeringPart) exposure(ctx context.Context) (e peering.Exposure) {
+func (p *peeringPart) exposure(ctx context.Context) (e preflight.Exposure) {
 	public := map[netip.Addr]netip.Addr{}
 	nodes := p.tables.Nodes
 	for row := range nodes.Prefix(p.tables.DB.ReadTxn(), nodes.ByKey(p.cfg.Cluster.Name+"/")) {

@@ -10,7 +10,7 @@ import (
 
 	"causeway/agent/internal/fanout"
 	"causeway/agent/internal/history"
-	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/records"
 	"causeway/clustermesh/table"
 	"causeway/identity"
 	"causeway/internal/scope"
@@ -82,7 +82,7 @@ func (p *flowsPart) newFanout(store *flow.Store) *fanout.Mesh {
 		Self: p.node.info.NodeName(), Store: store, ShareRequests: p.cfg.Flows.ShareRequests,
 		Cluster: p.node.claims.Self,
 		Nodes:   p.nodes,
-		Peers: func() (all []peering.Peer) {
+		Peers: func() (all []records.Peer) {
 			for _, c := range p.store.channels.OfPeers() {
 				all = append(all, c.Peer())
 			}

@@ -13,6 +13,10 @@ import (
 	"causeway/agent/internal/strays"
 	"causeway/agent/internal/wallclock"
 	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/castore"
+	"causeway/clustermesh/peering/peercheck"
+	"causeway/clustermesh/peering/peerstore"
+	"causeway/clustermesh/peering/records"
 	"causeway/clustermesh/table"
 	"causeway/identity"
 	"causeway/identity/pki"
@@ -102,13 +106,13 @@ func (p *peeringPart) config(address netip.AddrPort, node *peering.NodeConfig) p
 		Administer: p.administer, Aliases: c.Peering.Aliases, Networks: p.networksToAvoid, Reached: p.reached,
 		Ring:  member.Ring,
 		Adopt: member.AdoptRing,
-		Verify: func(ctx context.Context, peer peering.Peer, wait bool, report func(peering.Check)) error {
+		Verify: func(ctx context.Context, peer records.Peer, wait bool, report func(peercheck.Check)) error {
 			return p.peers.watches.Verify(ctx, peer, wait, report)
 		},
 		Report:       func(peer string) peering.Report { return p.peers.watches.Word(peer) },
 		ProbedRTT:    func(peer string) time.Duration { return p.peers.watches.ProbedRTT(peer) },
 		Forgotten:    left.await,
-		Applied:      func(peer string) peering.Applied { return p.peers.applied(peer, left) },
+		Applied:      func(peer string) records.Applied { return p.peers.applied(peer, left) },
 		AnswerPolicy: p.policies.enforcer.Answer, AnswerFlows: p.flows.mesh.Answer,
 		ServeEtcdProxy: channels.ServeEtcdProxy,
 		Follows: func(cluster, user string) bool {
@@ -151,12 +155,12 @@ func (c *Config) peeringAt(address netip.Addr) string {
 }
 
 // administer connects to the local etcd as root.
-func (p *peeringPart) administer(ctx context.Context, authority *pki.Authority) (peering.Administrator, error) {
+func (p *peeringPart) administer(ctx context.Context, authority *pki.Authority) (peerstore.Administrator, error) {
 	endpoints := p.cfg.KVStore.Endpoints
 	if p.store.slots != nil {
 		endpoints = p.store.slots
 	}
-	root, err := peering.RootConfig(endpoints, authority, p.clock.Now())
+	root, err := castore.RootConfig(endpoints, authority, p.clock.Now())
 	if err != nil {
 		return nil, err
 	}

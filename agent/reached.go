@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"causeway/agent/internal/statefile"
-	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/addressplan"
 	"causeway/datapath/ciliummaps"
 	"causeway/identity"
 	"causeway/tunnel"
@@ -38,5 +38,5 @@ func (p *datapathPart) newReached() *tunnel.Reached {
 
 // mayCollide reports whether a peer could get an address. A public CIDR always has an alias.
 func mayCollide(a netip.Addr) bool {
-	return !peering.IsPublic(netip.PrefixFrom(a, a.BitLen())) || identity.AliasCIDR.Contains(a)
+	return !addressplan.IsPublic(netip.PrefixFrom(a, a.BitLen())) || identity.AliasCIDR.Contains(a)
 }

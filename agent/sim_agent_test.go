@@ -18,6 +18,10 @@ import (
 	"causeway/clustermesh"
 	"causeway/clustermesh/gossip"
 	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/addressplan"
+	"causeway/clustermesh/peering/peercheck"
+	"causeway/clustermesh/peering/peerstore"
+	"causeway/clustermesh/peering/records"
 	"causeway/clustermesh/reconcile"
 	"causeway/clustermesh/table"
 	"causeway/datapath"
@@ -264,7 +268,7 @@ func (a *simAgent) startPeering(_ context.Context, r *runner) error {
 	cfg.ServeEtcdProxy = nil
 	cfg.Applied = nil
 	cfg.Forgotten = func(context.Context, string) error { return nil }
-	cfg.Administer = func(context.Context, *pki.Authority) (peering.Administrator, error) {
+	cfg.Administer = func(context.Context, *pki.Authority) (peerstore.Administrator, error) {
 		if !a.etcd.Status().Connected {
 			return nil, kvstore.ErrUnavailable
 		}
@@ -294,7 +298,7 @@ func (a *simAgent) members() (m peering.Members) {
 }
 
 // verify passes once the peer's etcd has been read, since there are no packets to send.
-func (a *simAgent) verify(ctx context.Context, peer peering.Peer, _ bool, _ func(peering.Check)) error {
+func (a *simAgent) verify(ctx context.Context, peer records.Peer, _ bool, _ func(peercheck.Check)) error {
 	for {
 		c := a.store.channels.Get(peer.Name())
 		if c != nil && c.Peer().User == peer.User && c.Follower.State().Synced {
@@ -311,7 +315,7 @@ func (a *simAgent) startPeers(ctx context.Context, r *runner) error {
 	cfg.Gossip = simHealthy{}
 	cfg.Links = simHealthy{}
 	cfg.Dial = a.dial
-	cfg.Networks = func() ([]peering.Network, error) { return nil, nil }
+	cfg.Networks = func() ([]addressplan.Network, error) { return nil, nil }
 	cfg.Interfaces = nil
 	cfg.Guard = nil
 	cfg.SetScopes = nil

@@ -13,7 +13,10 @@ import (
 	"time"
 
 	"causeway/clustermesh/gossip"
-	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/castore"
+	"causeway/clustermesh/peering/gossipkeys"
+	"causeway/clustermesh/peering/peerstore"
+	"causeway/clustermesh/peering/records"
 	"causeway/identity/pki"
 	"causeway/internal/wait"
 	"causeway/kvstore"
@@ -51,7 +54,7 @@ func newSimEtcd(w *simWorld, cluster string, ip netip.Addr) *simEtcd {
 		clients: map[*etcd.Memory]*simMachine{}, users: map[string]string{}, readers: map[chan struct{}]bool{},
 		ring: gossip.Ring{At: 1, Keys: [][]byte{bytes.Repeat([]byte{1}, 32)}},
 	}
-	w.must(peering.StoreAuthority(w.ctx, e.root, ca))
+	w.must(castore.Put(w.ctx, e.root, ca))
 	e.serveHandshakes()
 	return e
 }
@@ -122,7 +125,7 @@ func (e *simEtcd) replace(users map[string]string, data func()) {
 	wasUp := !e.down
 	e.setUp(false)
 	data()
-	e.world.must(peering.StoreAuthority(e.world.ctx, e.root, e.ca))
+	e.world.must(castore.Put(e.world.ctx, e.root, e.ca))
 	e.changeUsers(func() { e.users = users })
 	e.setUp(wasUp)
 }
@@ -164,8 +167,8 @@ func (e *simEtcd) Close() error                      { return nil }
 
 // currentRing stands in for gossip, whose nodes would all have the newest keys.
 func (e *simEtcd) currentRing() gossip.Ring {
-	var stored peering.StoredRing
-	entry, _ := e.root.Get(context.Background(), peering.RingKey)
+	var stored gossipkeys.StoredRing
+	entry, _ := e.root.Get(context.Background(), gossipkeys.RingKey)
 
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -188,7 +191,7 @@ func (e *simEtcd) selection(user string) (s etcd.Selection, ok bool) {
 	prefix, known := e.users[user]
 	e.mu.Unlock()
 
-	filter := peering.ReadFilter{Cluster: e.cluster}
+	filter := peerstore.ReadFilter{Cluster: e.cluster}
 	var inputs [][]byte
 	for _, key := range filter.Inputs(user) {
 		entry, _ := e.root.Get(context.Background(), key)
@@ -222,7 +225,7 @@ func (s *simPeerStore) filter(ctx context.Context, prefix string, out chan<- kvs
 	defer s.etcd.changeUsers(func() { delete(s.etcd.readers, users) })
 
 	data := s.Memory.Watch(ctx, prefix)
-	records := s.Memory.Watch(ctx, peering.PeersPrefix)
+	records := s.Memory.Watch(ctx, records.PeersPrefix)
 	view := simView{stored: map[string]kvstore.Entry{}, shown: map[string][]byte{}}
 	var selection etcd.Selection
 	for allowed := false; ; {

@@ -6,7 +6,7 @@ import (
 	"path/filepath"
 	"time"
 
-	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/records"
 	"causeway/identity/pki"
 	"causeway/kvstore"
 	"causeway/kvstore/etcd"
@@ -48,12 +48,12 @@ func (b *Bed) Expire(ctx context.Context, cluster, peer string) error {
 }
 
 func (b *Bed) expire(ctx context.Context, store kvstore.Store, cluster, peer string) error {
-	key := peering.PeerKey(peer)
+	key := records.PeerKey(peer)
 	entry, err := store.Get(ctx, key)
 	if err != nil {
 		return fmt.Errorf("cluster %s is not connected to %s: %w", cluster, peer, err)
 	}
-	record, err := peering.DecodePeer(key, entry.Value)
+	record, err := records.DecodePeer(key, entry.Value)
 	if err != nil {
 		return err
 	}
@@ -75,7 +75,7 @@ func (b *Bed) expire(ctx context.Context, store kvstore.Store, cluster, peer str
 	record.Cert = string(pair.Cert)
 	record.Key = string(pair.Key)
 	record.Previous = nil
-	return store.CompareAndSwap(ctx, key, entry.Revision, peering.EncodePeer(record))
+	return store.CompareAndSwap(ctx, key, entry.Revision, records.EncodePeer(record))
 }
 
 // storeOf opens a cluster's etcd as root.

@@ -13,6 +13,8 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"causeway/clustermesh/peering/castore"
+	"causeway/clustermesh/peering/records"
 	"causeway/identity"
 	"causeway/identity/pki"
 )
@@ -40,10 +42,6 @@ type NodeCredentials struct {
 	ca   *x509.Certificate
 	cert tls.Certificate
 }
-
-// ErrNoCAKey means that an agent with node credentials was asked for something
-// that needs the CA key.
-var ErrNoCAKey = errors.New("this node has its own credentials and no CA key")
 
 // NewNodeCredentials returns the credentials of a node. key is the private half
 // of its entry's GossipKey, and ca is the cluster's CA certificate.
@@ -110,7 +108,9 @@ func (r *keylessAgent) run(ctx context.Context, s *Service, listener net.Listene
 	return tasks.Wait()
 }
 
-func (*NodeCredentials) authority(context.Context) (*pki.Authority, error) { return nil, ErrNoCAKey }
+func (*NodeCredentials) authority(context.Context) (*pki.Authority, error) {
+	return nil, castore.ErrNoCAKey
+}
 
 func (c *NodeCredentials) credentials() (*x509.Certificate, *tls.Certificate, error) {
 	return c.ca, &c.cert, nil
@@ -120,7 +120,7 @@ func (*NodeCredentials) servingCert() *x509.Certificate { return nil }
 
 func (*NodeCredentials) proofCert() *tls.Certificate { return nil }
 
-func (*NodeCredentials) seal(*Peer) {}
+func (*NodeCredentials) seal(*records.Peer) {}
 
 // localNode is an agent's nodeAccess, which its Config provides.
 type localNode struct {

@@ -14,6 +14,13 @@ import (
 
 	"causeway/clustermesh/gossip"
 	"causeway/clustermesh/internal/nodelink"
+	"causeway/clustermesh/peering/addressplan"
+	"causeway/clustermesh/peering/internal/hostport"
+	"causeway/clustermesh/peering/internal/peernet"
+	"causeway/clustermesh/peering/internal/rpc"
+	"causeway/clustermesh/peering/peercheck"
+	"causeway/clustermesh/peering/preflight"
+	"causeway/clustermesh/peering/records"
 	"causeway/identity"
 	"causeway/kvstore"
 	"causeway/tunnel/transit"
@@ -23,7 +30,7 @@ const (
 	// maxAgentsTried bounds the agents that one call tries.
 	maxAgentsTried = 16
 	// A node's calls per second. The burst covers a request about every peer.
-	nodeCallRate, nodeCallBurst = 20, 2 * maxPeers
+	nodeCallRate, nodeCallBurst = 20, 2 * records.MaxPeers
 )
 
 var errNoAgent = errors.New("no agent of the cluster responds to its CA holder")
@@ -115,7 +122,7 @@ type agentClient struct {
 	cfg       HolderConfig
 	keys      keySource
 	auth      *nodelink.Authenticator
-	network   *network
+	network   *peernet.Network
 	holders   *holderDirectory
 	nodes     *nodePoller
 	directory agentDirectory
@@ -134,7 +141,7 @@ func newAgentClient(s *Service, cfg HolderConfig) *agentClient {
 // record have been replaced. A wrong address fails the TLS handshake.
 func (c *agentClient) learnPeer(ctx context.Context, cluster string) {
 	var known []string
-	if c.call(ctx, methodKnown, cluster, into(&known)) != nil {
+	if c.call(ctx, methodKnown, cluster, rpc.Into(&known)) != nil {
 		return
 	}
 	c.directory.mu.Lock()
@@ -142,7 +149,7 @@ func (c *agentClient) learnPeer(ctx context.Context, cluster string) {
 	if c.directory.peers == nil {
 		c.directory.peers = map[string][]string{}
 	}
-	c.directory.peers[cluster] = known[:min(len(known), 2*maxEndpoints)]
+	c.directory.peers[cluster] = known[:min(len(known), 2*hostport.Max)]
 }
 
 // call calls a method of an agent. For a request that an agent has forwarded,
@@ -153,7 +160,7 @@ func (c *agentClient) call(ctx context.Context, method string, request any, rece
 		return err
 	}
 	defer l.Close()
-	return callLocal(ctx, l, method, request, receive)
+	return rpc.CallLocal(ctx, l, method, request, receive)
 }
 
 func (c *agentClient) connect(ctx context.Context) (*nodelink.Conn, error) {
@@ -168,7 +175,7 @@ func (c *agentClient) connect(ctx context.Context) (*nodelink.Conn, error) {
 	}
 	dial, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	l, err := c.network.dialer(c.network.dialTCP).Connect(dial, own, endpoints)
+	l, err := c.network.Dialer(c.network.DialTCP).Connect(dial, own, endpoints)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", errNoAgent, err)
 	}
@@ -185,12 +192,12 @@ func (c *agentClient) lookupNode(name identity.NodeName) (identity.Node, bool) {
 }
 
 func (c *agentClient) report(ctx context.Context, peer string) (r Report, err error) {
-	err = c.call(ctx, methodReport, peer, into(&r))
+	err = c.call(ctx, methodReport, peer, rpc.Into(&r))
 	return r, err
 }
 
 func (c *agentClient) answerPolicy(ctx context.Context, peer string, question []byte) (answer []byte, err error) {
-	err = c.call(ctx, methodPolicy, policyCall{peer, question}, into(&answer))
+	err = c.call(ctx, methodPolicy, policyCall{peer, question}, rpc.Into(&answer))
 	return answer, err
 }
 
@@ -205,12 +212,12 @@ func (*agentClient) logLocation() string {
 // verifyMargin is how much earlier than its caller an agent times out.
 const verifyMargin = 200 * time.Millisecond
 
-func (c *agentClient) verify(ctx context.Context, p Peer, wait bool, report func(Check)) error {
+func (c *agentClient) verify(ctx context.Context, p records.Peer, wait bool, report func(peercheck.Check)) error {
 	timeout := maxVerifyTimeout
 	if deadline, ok := ctx.Deadline(); ok {
 		timeout = time.Until(deadline) - verifyMargin
 	}
-	return c.call(ctx, methodVerify, verifyCall{p, wait, timeout}, each(report))
+	return c.call(ctx, methodVerify, verifyCall{p, wait, timeout}, rpc.Each(report))
 }
 
 // forgotten succeeds without agents, because a disconnect needs only etcd.
@@ -232,7 +239,7 @@ func (c *agentClient) describe(ctx context.Context) (*localCluster, error) {
 func (c *agentClient) description(ctx context.Context) (d Description, err error) {
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
-	if err := c.call(ctx, methodDescribe, nil, into(&d)); err != nil {
+	if err := c.call(ctx, methodDescribe, nil, rpc.Into(&d)); err != nil {
 		return d, err
 	}
 	if d.Cluster.Name != c.Self.Cluster {
@@ -243,22 +250,22 @@ func (c *agentClient) description(ctx context.Context) (d Description, err error
 
 func (c *agentClient) describedBy(ctx context.Context, d Description) *localCluster {
 	s := *c.Config
-	s.Mesh, s.Aliases, s.Requires, s.StoreEndpoints = d.Mesh, receivedPool(d.Aliases), d.Requires, d.StoreEndpoints
+	s.Mesh, s.Aliases, s.Requires, s.StoreEndpoints = d.Mesh, addressplan.ReceivedPool(d.Aliases), d.Requires, d.StoreEndpoints
 	s.Cluster = func() identity.ClusterInfo { return d.Cluster }
 	s.Endpoints = func() []string { return d.Endpoints }
-	s.Exposure, s.TransitEndpoints = func(context.Context) Exposure { return d.Exposure }, d.Exposure.Transit
+	s.Exposure, s.TransitEndpoints = func(context.Context) preflight.Exposure { return d.Exposure }, d.Exposure.Transit
 	s.TransitProxy = func() *transit.Proxy { return d.TransitProxy }
 	s.Ring = func() gossip.Ring { return d.Ring }
 	s.Adopt = func(ctx context.Context, keys [][]byte) error {
-		return c.call(ctx, methodAdopt, keys, into(&d.Ring))
+		return c.call(ctx, methodAdopt, keys, rpc.Into(&d.Ring))
 	}
-	s.Networks = func() (all []Network, err error) {
-		err = c.call(ctx, methodNetworks, nil, each(func(some []Network) { all = append(all, some...) }))
+	s.Networks = func() (all []addressplan.Network, err error) {
+		err = c.call(ctx, methodNetworks, nil, rpc.Each(func(some []addressplan.Network) { all = append(all, some...) }))
 		return append(all, c.directory.attachedNetworks()...), err
 	}
 	if c.cfg.NodeCredentials {
 		s.Resolve = c.stores.servedByEtcd
-		s.Exposure = func(ctx context.Context) Exposure {
+		s.Exposure = func(ctx context.Context) preflight.Exposure {
 			e := d.Exposure
 			if len(e.LocalStore) > 0 {
 				// These are the names by which peers verify etcd, and they come from a node.

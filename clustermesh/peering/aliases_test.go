@@ -2,14 +2,17 @@ package peering
 
 import (
 	"fmt"
-	"math/rand/v2"
 	"net/netip"
-	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
 
+	"causeway/clustermesh/peering/addressplan"
+	"causeway/clustermesh/peering/internal/peeringtest"
+	"causeway/clustermesh/peering/preflight"
+	"causeway/clustermesh/peering/records"
+	"causeway/clustermesh/peering/tokens"
 	"causeway/identity"
 )
 
@@ -22,7 +25,7 @@ func rangesOf(text string) (all []netip.Prefix) {
 
 // withRanges describes a cluster by "POD RANGES; SERVICE RANGES".
 func withRanges(name string, id identity.ClusterID, text string) identity.ClusterInfo {
-	info := sampleInfo(name, id)
+	info := peeringtest.Cluster(name, id)
 	pods, services, _ := strings.Cut(text, ";")
 	info.PodCIDRs, info.ServiceCIDRs = rangesOf(pods), rangesOf(services)
 	return info
@@ -33,122 +36,14 @@ const (
 	kubeadm = "10.244.0.0/16; 10.96.0.0/12"
 )
 
-func TestChooseAliases(t *testing.T) {
-	for name, tc := range map[string]struct {
-		history     []string // the peer's successive CIDRs
-		pool, route string
-		want        string
-	}{
-		"different":          {history: []string{kubeadm}},
-		"the same":           {history: []string{k3s}, want: "10.42.0.0/16 is 244.0.0.0/16, 10.43.0.0/16 is 244.1.0.0/16"},
-		"services alone":     {history: []string{"10.7.0.0/16; 10.43.0.0/24"}, want: "10.43.0.0/24 is 244.0.0.0/24"},
-		"pods over both":     {history: []string{"10.40.0.0/14; 10.7.0.0/24"}, want: "10.40.0.0/14 is 244.0.0.0/14"},
-		"a third cluster's":  {history: []string{"10.3.128.0/17; 10.7.0.0/24"}, want: "10.3.128.0/17 is 244.0.0.0/17"},
-		"its own in the way": {history: []string{"10.42.0.0/16; 100.104.0.0/24"}, pool: "100.104.0.0/13", want: "10.42.0.0/16 is 100.105.0.0/16"},
-		"a route in the way": {history: []string{"10.42.0.0/16; 10.7.0.0/24"}, route: "244.0.9.0/24", want: "10.42.0.0/16 is 244.1.0.0/16"},
-		"grown into ours":    {history: []string{"10.40.0.0/15; 10.7.0.0/24", "10.40.0.0/14; 10.7.0.0/24"}, want: "10.42.0.0/15 is 244.0.0.0/15"},
-		"grown out of ours":  {history: []string{"10.42.0.0/15; 10.7.0.0/24", "10.40.0.0/14; 10.7.0.0/24"}, want: "10.42.0.0/15 is 244.0.0.0/15, 10.40.0.0/15 is 244.2.0.0/15"},
-		"grown into its name": {history: []string{"10.42.0.0/16; 10.7.0.0/24", "10.42.0.0/16 100.104.0.0/16; 10.7.0.0/24"},
-			pool: "100.104.0.0/13", want: "10.42.0.0/16 is 100.104.0.0/16, 100.104.0.0/16 is 100.105.0.0/16"},
-		"given up": {history: []string{k3s, "10.7.0.0/16; 10.43.0.0/16"}, want: "10.43.0.0/16 is 244.1.0.0/16, 10.7.0.0/16 is 244.0.0.0/16"},
-		"added later": {history: []string{"10.7.0.0/16; 10.8.0.0/24", "10.7.0.0/16 10.9.0.0/16; 192.168.50.0/24"},
-			want: "10.9.0.0/16 is 244.0.0.0/16, 192.168.50.0/24 is 244.1.0.0/24"},
-		"public": {history: []string{"10.7.0.0/16 2001:db8::/48; 198.51.100.0/24"},
-			want: "2001:db8::/48 is fdca:5e00::/48, 198.51.100.0/24 is 244.0.0.0/24"},
-		"partly public":               {history: []string{"172.0.0.0/11; 10.7.0.0/24"}, want: "172.0.0.0/11 is 244.0.0.0/11"},
-		"tunnel addresses in the way": {history: []string{"64.0.0.0/16; 10.7.0.0/24"}, want: "64.0.0.0/16 is 244.1.0.0/16"},
-		"no room": {history: []string{k3s}, pool: "198.18.0.0/15", route: "198.19.0.0/24",
-			want: "east has no free /16 for the alias of west's 10.43.0.0/16: add an unused CIDR to peering.aliases of east (clustermesh upgrade --aliases); " +
-				"the pool is [198.18.0.0/15], and 198.19.0.0/24 is in use (a route)"},
-	} {
-		t.Run(name, func(t *testing.T) {
-			plan := addressPlan{
-				self: withRanges("east", 1, k3s), others: []Peer{{Cluster: sampleInfo("north", 3)}},
-				pool: DefaultAliases,
-			}
-			if tc.pool != "" {
-				plan.pool = rangesOf(tc.pool)
-			}
-			for _, r := range rangesOf(tc.route) {
-				plan.networks = append(plan.networks, Network{Range: r, Use: "a route"})
-			}
-			var west Peer
-			var got string
-			for _, text := range tc.history {
-				now := withRanges("west", 2, text)
-				aliases, err := plan.choose(west, now)
-				west, got = (Peer{Cluster: now, Aliases: aliases}), aliases.String()
-				if err != nil {
-					got = err.Error()
-				}
-			}
-			if got != tc.want {
-				t.Errorf("got  %s\nwant %s", got, tc.want)
-			}
-		})
-	}
-}
-
-// The figures of docs/use/same-ranges.md.
-func TestHowManyPeersTheDefaultHolds(t *testing.T) {
-	for text, want := range map[string]int{k3s: 255, kubeadm: 48} {
-		plan := addressPlan{self: withRanges("east", 1, text), pool: DefaultAliases}
-		for range 255 {
-			info := withRanges("west", 2, text)
-			if aliases, err := plan.choose(Peer{}, info); err == nil {
-				plan.others = append(plan.others, Peer{Cluster: info, Aliases: aliases})
-			}
-		}
-		if len(plan.others) != want {
-			t.Errorf("%d peers with %s, want %d", len(plan.others), text, want)
-		}
-	}
-}
-
-// Whatever changes a peer's CIDRs go through, no address is ambiguous, and an
-// address that remains keeps its alias.
-func TestAliasesOfAnyHistory(t *testing.T) {
-	random := rand.New(rand.NewPCG(3, 4))
-	peers := make([]Peer, 4)
-	for step := range 2000 {
-		at := netip.AddrFrom4([4]byte{10, 42, byte(random.IntN(32)), 0})
-		if random.IntN(4) == 0 {
-			at = netip.AddrFrom4([4]byte{100, 104, byte(random.IntN(32)), 0})
-		}
-		now := withRanges("west", 2, netip.PrefixFrom(at, 19+random.IntN(5)).Masked().String()+"; 10.43.0.0/24")
-		i := random.IntN(len(peers))
-		plan := addressPlan{
-			self: withRanges("east", 1, "10.42.0.0/22; 10.43.0.0/24"), others: slices.Concat(peers[:i], peers[i+1:]),
-			pool: rangesOf("100.104.0.0/13"), // A peer can have its CIDRs in this one.
-		}
-		before := peers[i]
-		aliases, err := plan.choose(before, now)
-		must(t, err)
-		if len(before.Cluster.PodCIDRs) > 0 && before.Cluster.PodCIDRs[0].Contains(at) &&
-			before.Aliases.Local(at) != aliases.Local(at) {
-			t.Fatalf("step %d: %s was %s, and is %s", step, at, before.Aliases.Local(at), aliases.Local(at))
-		}
-		peers[i] = Peer{Cluster: now, Aliases: aliases}
-		all := plan.self.Ranges()
-		for _, p := range peers {
-			for _, local := range p.Aliases.LocalRanges(p.Cluster.Ranges()) {
-				if overlapsAny(local, all) {
-					t.Fatalf("step %d: %s overlaps one of %v", step, local, all)
-				}
-				all = append(all, local)
-			}
-		}
-	}
-}
-
 func newK3s(t *testing.T, name string, id identity.ClusterID, change ...func(*cluster)) *cluster {
 	return newCluster(t, name, id, append(change, func(c *cluster) {
 		c.Cluster = func() identity.ClusterInfo { return withRanges(name, id, k3s) }
 	})...)
 }
 
-func (c *cluster) recordOf(peer string) Peer {
-	p, _, err := c.records.get(c.t.Context(), peer)
+func (c *cluster) recordOf(peer string) records.Peer {
+	p, _, err := c.records.Get(c.t.Context(), peer)
 	must(c.t, err)
 	return p.Peer
 }
@@ -157,7 +52,7 @@ func (c *cluster) recordOf(peer string) Peer {
 func TestTwoJoinersAtOnceGetDifferentNames(t *testing.T) {
 	var meanwhile atomic.Pointer[func()]
 	hub := newK3s(t, "hub", 1, func(c *cluster) {
-		c.Networks = func() ([]Network, error) {
+		c.Networks = func() ([]addressplan.Network, error) {
 			if _, err := c.Store.Get(t.Context(), allocationKey); err == nil {
 				if f := meanwhile.Swap(nil); f != nil {
 					(*f)()
@@ -167,7 +62,7 @@ func TestTwoJoinersAtOnceGetDifferentNames(t *testing.T) {
 		}
 	})
 	join := func(c *cluster) func() {
-		token := hub.token(TokenOptions{Isolated: true})
+		token := hub.token(tokens.Options{Isolated: true})
 		return sync.OnceFunc(func() {
 			if _, err := c.connect(token, ConnectOptions{}); err != nil {
 				t.Error(err)
@@ -189,23 +84,23 @@ func TestNoRoomOnEitherSideChangesNothing(t *testing.T) {
 	full := func(c *cluster) { c.Aliases = rangesOf("198.18.0.0/17") }
 	west := newK3s(t, "west", 2, full)
 	east := newK3s(t, "east", 1, full)
-	_, err := east.connect(west.token(TokenOptions{}), ConnectOptions{})
+	_, err := east.connect(west.token(tokens.Options{}), ConnectOptions{})
 	wantError(t, err, "east has no free /16 for the alias of west's 10.42.0.0/16", "west has no free /16")
 	east.wantEmpty()
 	west.wantEmpty()
 }
 
 func TestNodesHaveToBeUnique(t *testing.T) {
-	east := side{info: withRanges("east", 1, k3s), endpoints: []string{"192.0.2.1:7958"}}
-	east.peers = []knownPeer{{info: sampleInfo("green", 3), state: Connected, endpoints: []string{"192.0.2.3:7958"}}}
+	east := preflight.Side{Info: withRanges("east", 1, k3s), Endpoints: []string{"192.0.2.1:7958"}}
+	east.Peers = []preflight.KnownPeer{{Info: peeringtest.Cluster("green", 3), State: records.Connected, Endpoints: []string{"192.0.2.3:7958"}}}
 	for at, want := range map[string]string{
 		"192.0.2.3:7958": "if green is gone, run in east: clustermesh disconnect green",
 		"192.0.2.2:7958": "[]",
-		"192.0.2.1:7958": "both east and west have a node at 192.0.2.1:7958: " + nodesAreUnique,
-		"10.43.0.9:7958": "west has a node at 10.43.0.9, in service CIDR 10.43.0.0/16 of east: " + nodesAreUnique,
+		"192.0.2.1:7958": "both east and west have a node at 192.0.2.1:7958: " + preflight.NodesAreUnique,
+		"10.43.0.9:7958": "west has a node at 10.43.0.9, in service CIDR 10.43.0.0/16 of east: " + preflight.NodesAreUnique,
 	} {
-		if got := fmt.Sprint(nodeConflicts(east,
-			side{info: withRanges("west", 2, kubeadm), endpoints: []string{at}})); !strings.Contains(got, want) {
+		if got := fmt.Sprint(preflight.NodeConflicts(east,
+			preflight.Side{Info: withRanges("west", 2, kubeadm), Endpoints: []string{at}})); !strings.Contains(got, want) {
 			t.Errorf("got %s, want %s", got, want)
 		}
 	}

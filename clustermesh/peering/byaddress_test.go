@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
-	"strings"
 	"testing"
 
 	"causeway/identity"
@@ -52,36 +51,5 @@ func TestRoutingByAddressAliasesEverything(t *testing.T) {
 	must(t, west.Settle(t.Context(), record, eks))
 	if !slices.Equal(west.recordOf("east").Aliases, record.Aliases) {
 		t.Error("the aliases changed")
-	}
-}
-
-func TestMessagesCarryFewPodRanges(t *testing.T) {
-	for _, n := range []int{0, 1, 40} {
-		info := identity.ByAddressCluster(current("east", 1, "; 172.20.0.0/16"))
-		for i := range n {
-			info, _ = info.WithPodAddress(netip.AddrFrom4([4]byte{10, byte(i), 0, 9}))
-		}
-		m := clusterMessage(info)
-		if got, err := parseCluster(m); err != nil || !slices.Equal(got.PodCIDRs, info.PodCIDRs[:min(n, 16)]) {
-			t.Errorf("%d ranges arrive as %v: %v", n, got.PodCIDRs, err)
-		}
-	}
-}
-
-func TestNodesMayShareASubnetWithAnotherClustersPods(t *testing.T) {
-	east := sampleSide("east", 1)
-	west := sampleSide("west", 2)
-	east.info = identity.ByAddressCluster(current("east", 1,
-		"10.0.0.0/16; 172.20.0.0/16"))
-	east.endpoints = []string{"10.0.0.11:7958"}
-	west.info = current("west", 2, "10.0.0.0/17; 172.20.0.0/16")
-	west.endpoints = []string{"10.0.200.11:7958"}
-	if got := conflicts(east, west); len(got) != 1 ||
-		!strings.Contains(got[0], "east has a node at 10.0.0.11, in pod CIDR 10.0.0.0/17 of west") {
-		t.Errorf("an ordinary cluster's pod CIDR must not contain nodes: %q", got)
-	}
-	west.info = identity.ByAddressCluster(west.info)
-	if len(conflicts(east, west)) > 0 {
-		t.Errorf("conflicts in a shared subnet: %q", conflicts(east, west))
 	}
 }

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"causeway/clustermesh/internal/nodelink"
+	"causeway/clustermesh/peering/castore"
+	"causeway/clustermesh/peering/records"
 	"causeway/identity/pki"
 	"causeway/kvstore"
 )
@@ -37,7 +39,7 @@ func (k *caKey) authority(ctx context.Context) (*pki.Authority, error) {
 	if authority != nil {
 		return authority, nil
 	}
-	entry, err := k.Store.Get(ctx, AuthorityKey)
+	entry, err := k.Store.Get(ctx, castore.Key)
 	if errors.Is(err, kvstore.ErrNotFound) {
 		return nil, errors.New(
 			"the local etcd has no CA: it is stored when etcd is initialized, see clustermesh kvstore --help")
@@ -45,17 +47,17 @@ func (k *caKey) authority(ctx context.Context) (*pki.Authority, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read the CA from the local etcd: %w", err)
 	}
-	return DecodeAuthority(entry.Value)
+	return castore.Decode(entry.Value)
 }
 
 // watch keeps the cached CA in sync with etcd.
 func (k *caKey) watch(ctx context.Context) error {
-	for batch := range k.Store.Watch(ctx, AuthorityKey) {
+	for batch := range k.Store.Watch(ctx, castore.Key) {
 		for _, e := range batch.Events {
-			if e.Key != AuthorityKey || e.Kind == kvstore.EventDelete {
+			if e.Key != castore.Key || e.Kind == kvstore.EventDelete {
 				continue // keep the last CA until a replacement is stored
 			}
-			authority, err := DecodeAuthority(e.Value)
+			authority, err := castore.Decode(e.Value)
 			if err != nil {
 				k.Log.Error("cannot read the CA in the local etcd; using the previous one", "error", err)
 				continue
@@ -132,10 +134,10 @@ func (k *caKey) proofCert() *tls.Certificate {
 }
 
 // seal does nothing, because agents with the CA key restore records themselves.
-func (*caKey) seal(*Peer) {}
+func (*caKey) seal(*records.Peer) {}
 
 // pinOf returns the pin and client certificate from a peer's record.
-func pinOf(p Peer) (nodelink.Pin, error) {
+func pinOf(p records.Peer) (nodelink.Pin, error) {
 	authority, err := pki.ParseCert([]byte(p.Authority))
 	if err != nil {
 		return nodelink.Pin{}, fmt.Errorf("CA of peer %s: %w", p.Name(), err)
@@ -145,25 +147,4 @@ func pinOf(p Peer) (nodelink.Pin, error) {
 		return nodelink.Pin{}, fmt.Errorf("certificate for peer %s: %w", p.Name(), err)
 	}
 	return nodelink.Pin{Cluster: p.Name(), CA: pki.FingerprintOf(authority), Source: "record", Cert: &cert}, nil
-}
-
-// checkSigned parses a PEM certificate, and verifies that authority signed it
-// as a client certificate for one of cluster's users.
-func checkSigned(cert []byte, authority *x509.Certificate, cluster string, now time.Time) (*x509.Certificate, error) {
-	leaf, err := pki.ParseCert(cert)
-	if err != nil {
-		return nil, err
-	}
-	roots := x509.NewCertPool()
-	roots.AddCert(authority)
-	options := x509.VerifyOptions{
-		Roots: roots, CurrentTime: now, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
-	}
-	if _, err := leaf.Verify(options); err != nil {
-		return nil, fmt.Errorf("it is not signed by the accompanying CA: %w", err)
-	}
-	if of, ok := pki.ClusterOf(leaf.Subject.CommonName); !ok || of != cluster {
-		return nil, fmt.Errorf("it is for %.80q, which is not a user of cluster %s", leaf.Subject.CommonName, cluster)
-	}
-	return leaf, nil
 }

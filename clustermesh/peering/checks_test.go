@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 
+	"causeway/clustermesh/peering/records"
+	"causeway/clustermesh/peering/tokens"
 	"causeway/identity/pki"
 	"causeway/internal/dev/testenv"
 )
@@ -33,7 +35,7 @@ func TestConnectWithAuthoritiesOfOpenSSL(t *testing.T) {
 	west := newCluster(t, "west", 2, madeWith("rsa:2048"))
 	east := newCluster(t, "east", 1, madeWith("ec", "-pkeyopt", "ec_paramgen_curve:prime256v1"))
 	east.mustConnect(west)
-	if east.state("west") != Connected || west.state("east") != Connected {
+	if east.state("west") != records.Connected || west.state("east") != records.Connected {
 		t.Errorf("states %s and %s", east.state("west"), west.state("east"))
 	}
 }
@@ -52,7 +54,7 @@ func TestConnectWithStoresOfTLS12(t *testing.T) {
 	}
 	west := newCluster(t, "west", 2, old)
 	east := newCluster(t, "east", 1, old)
-	e, err := east.connect(west.token(TokenOptions{}), ConnectOptions{})
+	e, err := east.connect(west.token(tokens.Options{}), ConnectOptions{})
 	if err != nil || strings.Count(e.String(), "ok TLS 1.2, valid until") != 2 {
 		t.Fatalf("%v\n%s", err, e)
 	}

@@ -13,6 +13,12 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"causeway/clustermesh/internal/nodelink"
+	"causeway/clustermesh/peering/gossipkeys"
+	"causeway/clustermesh/peering/internal/hostport"
+	"causeway/clustermesh/peering/internal/peernet"
+	"causeway/clustermesh/peering/internal/rpc"
+	"causeway/clustermesh/peering/peercheck"
+	"causeway/clustermesh/peering/records"
 	"causeway/identity"
 	"causeway/internal/wait"
 	"causeway/internal/wait/rtt"
@@ -31,12 +37,12 @@ const (
 // peerClient calls the peering API of connected clusters.
 type peerClient struct {
 	*Config
-	network *network
+	network *peernet.Network
 	auth    *nodelink.Authenticator
 	keys    keySource
 	node    nodeAccess
 	// handleRejection is the role's [maintainer.handleRejection].
-	handleRejection func(ctx context.Context, p Peer, err error)
+	handleRejection func(ctx context.Context, p records.Peer, err error)
 }
 
 // anyAgent is a placeholder endpoint that lets the peer's transit node choose
@@ -45,7 +51,7 @@ const anyAgent = "transit"
 
 // endpointsOf returns a peer's API endpoints: those in its record, then those
 // of its other known nodes.
-func (c *peerClient) endpointsOf(p Peer) []string {
+func (c *peerClient) endpointsOf(p records.Peer) []string {
 	endpoints := slices.Clone(p.Endpoints)
 	if p.ByTransit() {
 		// A transit node picks an agent, its own first. The second try is for
@@ -55,22 +61,22 @@ func (c *peerClient) endpointsOf(p Peer) []string {
 	// During a change, the known nodes may be at their addresses on the other path.
 	if c.Known != nil && p.Change == nil {
 		for _, e := range c.Known(p.Name()) {
-			if !slices.Contains(endpoints, e) && checkEndpoint(e) == nil {
+			if !slices.Contains(endpoints, e) && hostport.Check(e) == nil {
 				endpoints = append(endpoints, e)
 			}
 		}
 	}
-	return endpoints[:min(len(endpoints), 2*maxEndpoints)]
+	return endpoints[:min(len(endpoints), 2*hostport.Max)]
 }
 
 // call sends a request to a peer, authenticated with the certificate in its
 // record.
-func (c *peerClient) call(ctx context.Context, p Peer, send func(*link) error) error {
+func (c *peerClient) call(ctx context.Context, p records.Peer, send func(*rpc.Link) error) error {
 	return c.callAt(ctx, p, c.dialerOf(p, ServiceAPI), c.endpointsOf(p), send)
 }
 
 func (c *peerClient) callAt(
-	ctx context.Context, p Peer, dial DialFunc, endpoints []string, send func(*link) error,
+	ctx context.Context, p records.Peer, dial peernet.DialFunc, endpoints []string, send func(*rpc.Link) error,
 ) error {
 	pin, err := pinOf(p)
 	if err != nil {
@@ -79,20 +85,20 @@ func (c *peerClient) callAt(
 	if end := pin.Cert.Leaf.NotAfter; c.Now().After(end) {
 		// The peer would just close the connection, without a reason.
 		return fmt.Errorf("this cluster's certificate for cluster %s expired at %s: reconnect with a new token from %s",
-			p.Name(), formatTime(end), p.Name())
+			p.Name(), records.FormatTime(end), p.Name())
 	}
 	pin.ProofCert = c.keys.proofCert()
-	l, err := c.network.reach(ctx, dial, pin, endpoints)
+	l, err := c.network.Reach(ctx, dial, pin, endpoints)
 	if err != nil {
 		return err
 	}
 	defer l.Close()
-	return fromPeer(p.Name(), send(l))
+	return rpc.FromPeer(p.Name(), send(l))
 }
 
 // request is like call, but also acts on a response that the peer has disconnected
 // this cluster.
-func (c *peerClient) request(ctx context.Context, p Peer, send func(*link) error) error {
+func (c *peerClient) request(ctx context.Context, p records.Peer, send func(*rpc.Link) error) error {
 	err := c.call(ctx, p, send)
 	c.handleRejection(ctx, p, err)
 	return err
@@ -102,40 +108,40 @@ func (c *peerClient) request(ctx context.Context, p Peer, send func(*link) error
 // If the peer has node credentials, the request goes directly to an agent, so
 // that it does not depend on the peer's CA holder. Only the holder is trusted
 // to report a disconnect.
-func (c *peerClient) requestNode(ctx context.Context, p Peer, send func(*link) error) error {
+func (c *peerClient) requestNode(ctx context.Context, p records.Peer, send func(*rpc.Link) error) error {
 	if !p.Restricted {
 		return c.request(ctx, p, send)
 	}
 	l, err := c.reachNodeOf(ctx, p)
 	if err == nil {
 		defer l.Close()
-		err = fromPeer(p.Name(), send(l))
-		if code := codeOf(err); code == codes.OK || code == codes.Unknown {
+		err = rpc.FromPeer(p.Name(), send(l))
+		if code := rpc.CodeOf(err); code == codes.OK || code == codes.Unknown {
 			return err
 		}
 	}
-	if wait.Expired(ctx) && !errors.Is(err, ErrLeft) {
+	if wait.Expired(ctx) && !errors.Is(err, records.ErrLeft) {
 		return err
 	}
 	return c.request(ctx, p, send)
 }
 
 // reachNodeOf connects to the node server of one of a peer's agents.
-func (c *peerClient) reachNodeOf(ctx context.Context, p Peer, options ...grpc.DialOption) (*link, error) {
+func (c *peerClient) reachNodeOf(ctx context.Context, p records.Peer, options ...grpc.DialOption) (*rpc.Link, error) {
 	pin, err := pinOf(p)
 	if err != nil {
 		return nil, err
 	}
 	pin.NodeServer, pin.VerifyNode = true, c.auth.NodeVerifier(p.Name())
-	return c.network.reach(ctx, c.dialerOf(p, ServiceAPI), pin, c.endpointsOf(p), options...)
+	return c.network.Reach(ctx, c.dialerOf(p, ServiceAPI), pin, c.endpointsOf(p), options...)
 }
 
 // requestReport implements [Service.Ask].
-func (c *peerClient) requestReport(ctx context.Context, peer Peer) (report Report, err error) {
-	ctx, cancel := c.network.withTimeout(ctx, peer.Name(), requestTimeout, rtt.Request)
+func (c *peerClient) requestReport(ctx context.Context, peer records.Peer) (report Report, err error) {
+	ctx, cancel := c.network.WithTimeout(ctx, peer.Name(), requestTimeout, rtt.Request)
 	defer cancel()
-	err = c.requestNode(ctx, peer, func(l *link) error {
-		r, err := l.Report(ctx, &ReportRequest{})
+	err = c.requestNode(ctx, peer, func(l *rpc.Link) error {
+		r, err := l.Report(ctx, &rpc.ReportRequest{})
 		if err != nil {
 			return err
 		}
@@ -147,13 +153,13 @@ func (c *peerClient) requestReport(ctx context.Context, peer Peer) (report Repor
 
 // parseReport bounds a peer's values. JSON cannot encode NaN or every year, so
 // either would fail the whole status.
-func parseReport(cluster string, r *ReportResponse) Report {
+func parseReport(cluster string, r *rpc.ReportResponse) Report {
 	report := Report{
 		Node: identity.NodeName{Cluster: cluster, Node: nodelink.Sanitize(r.GetNode())},
 		RTT:  max(0, time.Duration(r.GetRtt())), Last: max(0, time.Duration(r.GetLast())),
-		MTU: int(min(1<<16, max(0, r.GetMtu()))), State: State(nodelink.Sanitize(r.GetState())),
+		MTU: int(min(1<<16, max(0, r.GetMtu()))), State: records.State(nodelink.Sanitize(r.GetState())),
 	}
-	for _, key := range r.GetGossipKeys()[:min(len(r.GetGossipKeys()), maxRingKeys)] {
+	for _, key := range r.GetGossipKeys()[:min(len(r.GetGossipKeys()), gossipkeys.MaxKeys)] {
 		report.GossipKeys = append(report.GossipKeys, nodelink.Sanitize(key))
 	}
 	for _, problem := range r.GetProblems()[:min(len(r.GetProblems()), 16)] {
@@ -171,10 +177,10 @@ func parseReport(cluster string, r *ReportResponse) Report {
 
 // remoteVerify asks the peer to run its checks. With wait, the peer retries
 // until all pass or ctx is about to expire.
-func (c *peerClient) remoteVerify(ctx context.Context, l *link, wait bool, report func(Check)) error {
-	req := &VerifyRequest{Wait: wait}
+func (c *peerClient) remoteVerify(ctx context.Context, l *rpc.Link, wait bool, report func(peercheck.Check)) error {
+	req := &rpc.VerifyRequest{Wait: wait}
 	if deadline, ok := ctx.Deadline(); ok {
-		margin := c.network.timeout(l.Cluster, time.Second/2, 0) // for the request and the results
+		margin := c.network.Timeout(l.Cluster, time.Second/2, 0) // for the request and the results
 		req.Timeout = max(1, (time.Until(deadline) - margin).Milliseconds())
 	}
 	stream, err := l.Verify(ctx, req)
@@ -189,7 +195,7 @@ func (c *peerClient) remoteVerify(ctx context.Context, l *link, wait bool, repor
 		case err != nil:
 			return err
 		case event.GetCheck() != nil:
-			report(parseCheck(event.GetCheck(), l.Cluster, c.Self.Cluster))
+			report(rpc.ParseCheck(event.GetCheck(), l.Cluster, c.Self.Cluster))
 		case event.GetFailure() != "":
 			return fmt.Errorf("as seen from cluster %s: %s", l.Cluster, nodelink.Sanitize(event.GetFailure()))
 		default:

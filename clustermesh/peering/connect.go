@@ -13,6 +13,14 @@ import (
 
 	"google.golang.org/grpc/codes"
 
+	"causeway/clustermesh/peering/addressplan"
+	"causeway/clustermesh/peering/internal/peernet"
+	"causeway/clustermesh/peering/internal/rpc"
+	"causeway/clustermesh/peering/peercheck"
+	"causeway/clustermesh/peering/peerstore"
+	"causeway/clustermesh/peering/preflight"
+	"causeway/clustermesh/peering/records"
+	"causeway/clustermesh/peering/tokens"
 	"causeway/identity"
 	"causeway/internal/scope"
 	"causeway/internal/version"
@@ -27,7 +35,7 @@ const (
 	// exchanged.
 	verifyTimeout = 45 * time.Second
 	// verifyTrips covers the link, the first sync and all checks. At rtt.Max, a
-	// connect still ends within joiningTTL.
+	// connect still ends within records.JoiningTTL.
 	verifyTrips = 24
 	// joinTimeout limits a single request of the exchange.
 	joinTimeout = 10 * time.Second
@@ -38,7 +46,7 @@ type ConnectOptions struct {
 	// Isolated keeps both clusters from introducing their other peers, now and later.
 	Isolated bool
 	// Path forces a path to the token's cluster. Its peers are unaffected.
-	Path PathChoice
+	Path records.PathChoice
 	// Via agrees to connect through this hub, which must be the token's.
 	Via string
 	// Scope limits what this cluster shares with the token's cluster. A limited
@@ -61,9 +69,9 @@ type ConnectOptions struct {
 type connector struct {
 	keys    keySource
 	node    nodeAccess
-	network *network
-	records *recordStore
-	tokens  *tokenStore
+	network *peernet.Network
+	records *peerstore.Store
+	tokens  *tokens.Store
 	client  *peerClient
 	merger  *merger
 	locator *locator
@@ -71,7 +79,7 @@ type connector struct {
 
 // connect implements [Service.Connect].
 func (n *connector) connect(
-	ctx context.Context, local *localCluster, t Token, o ConnectOptions, report func(Event),
+	ctx context.Context, local *localCluster, t tokens.Token, o ConnectOptions, report func(Event),
 ) error {
 	lock, err := lockConnecting(ctx, local.Config)
 	if err != nil {
@@ -111,7 +119,7 @@ func (n *connector) connect(
 		return c, c.run(ctx)
 	}
 	c, err := attempt()
-	if refusalCode(err) == Refusal_KEYS_DIFFER && !c.merging {
+	if rpc.RefusalCode(err) == rpc.Refusal_KEYS_DIFFER && !c.merging {
 		// Either cluster has rotated its keys since preflight. The token is still unused.
 		if local, err = n.node.describe(ctx); err == nil {
 			c, err = attempt()
@@ -124,13 +132,13 @@ func (n *connector) connect(
 		return c.finishMerge(ctx)
 	}
 	by := &introduction{connector: n, local: local, progress: c.progress, own: c.own, peer: c.peer, widen: o.Widen}
-	if c.own.leads {
+	if c.own.Leads {
 		return by.introduceOwnPeers(ctx)
 	}
-	return by.connectPeers(ctx, c.issuer.peers, lock)
+	return by.connectPeers(ctx, c.issuer.Peers, lock)
 }
 
-func (n *connector) newConnect(local *localCluster, t Token, p progress) *connect {
+func (n *connector) newConnect(local *localCluster, t tokens.Token, p progress) *connect {
 	return &connect{connector: n, local: local, progress: p, network: n.network, token: t}
 }
 
@@ -141,9 +149,9 @@ type progress struct {
 }
 
 // done reports a new connection. path is from [describePath].
-func (r progress) done(p Peer, path string) { r.report(doneEvent(p, path, r.began)) }
+func (r progress) done(p records.Peer, path string) { r.report(doneEvent(p, path, r.began)) }
 
-func doneEvent(p Peer, path string, began time.Time) Event {
+func doneEvent(p records.Peer, path string, began time.Time) Event {
 	text := fmt.Sprintf("connected with %s (ID %d) in %s, path: %s",
 		p.Name(), p.Cluster.ID, time.Since(began).Round(100*time.Millisecond), path)
 	return Event{Stage: StageDone, Peer: p.Name(), Text: text, Path: p.Choice(), Notice: p.Path.Indirect()}
@@ -159,7 +167,7 @@ type connect struct {
 	// a scope or a hub may still make the connection isolated.
 	consents bool
 	isolated bool
-	choice   PathChoice
+	choice   records.PathChoice
 	// requested is false in an introduction, where a peer has supplied the token.
 	requested bool
 	via       string
@@ -167,24 +175,24 @@ type connect struct {
 	scope           scope.Scope
 	aliasPodIPs     bool
 	widen, declared bool
-	terms           terms
-	own             side
-	issuer          side
+	terms           peerstore.Terms
+	own             preflight.Side
+	issuer          preflight.Side
 	// request is the issuer's CSR for its user in the local etcd.
 	request []byte
 	// planned is what the issuer's CIDRs will get, unless something
 	// changes meanwhile.
-	planned allocation
+	planned addressplan.Allocation
 	// aliasedThere is true if the issuer rejects some of this cluster's real IPs.
 	aliasedThere bool
-	peer         Peer
+	peer         records.Peer
 	undo         undo
 	// rejected explains why better paths are not used. fallbacks holds the
 	// worse paths, whose trials may still be running.
 	rejected  []error
 	fallbacks []*trial
 	trials    sync.WaitGroup
-	linkKey   LinkKey
+	linkKey   records.LinkKey
 	// lock is nil in an introduction, which never merges. merging is true if preflight
 	// has found two meshes, and merge is set once they are locked.
 	lock    *connectLock
@@ -231,7 +239,7 @@ func (c *connect) run(ctx context.Context) (err error) {
 func (c *connect) withTimeout(
 	ctx context.Context, base time.Duration, trips int,
 ) (context.Context, context.CancelFunc) {
-	return c.network.withTimeout(ctx, c.token.Cluster, base, trips)
+	return c.network.WithTimeout(ctx, c.token.Cluster, base, trips)
 }
 
 func (c *connect) info(stage Stage, format string, args ...any) {
@@ -243,8 +251,8 @@ func (c *connect) notice(stage Stage, format string, args ...any) {
 	c.report(Event{Stage: stage, Peer: c.token.Cluster, Text: fmt.Sprintf(format, args...), Notice: true})
 }
 
-func (c *connect) checkReporter(stage Stage) func(Check) {
-	return func(check Check) { c.report(Event{Stage: stage, Peer: c.token.Cluster, Check: &check}) }
+func (c *connect) checkReporter(stage Stage) func(peercheck.Check) {
+	return func(check peercheck.Check) { c.report(Event{Stage: stage, Peer: c.token.Cluster, Check: &check}) }
 }
 
 // preflight finds all obstacles to connecting. It writes nothing.
@@ -280,7 +288,7 @@ func (c *connect) preflight(ctx context.Context) (err error) {
 	if err := c.findPath(ctx, resp); err != nil {
 		return err
 	}
-	c.linkKey = newLinkKey(nil)
+	c.linkKey = records.NewLinkKey(nil)
 	c.planned, _, err = c.local.tryAliases(ctx, c.own, c.issuer, c.terms)
 	return err
 }
@@ -289,8 +297,8 @@ func (c *connect) preflight(ctx context.Context) (err error) {
 // the issuer.
 func (c *connect) checkToken() error {
 	switch t := c.token; {
-	case t.Authority == c.own.authority:
-		return errors.New(sameAuthority(c.local.Self.Cluster, t.Cluster))
+	case t.Authority == c.own.Authority:
+		return errors.New(preflight.SameAuthority(c.local.Self.Cluster, t.Cluster))
 	case t.Mesh != c.local.Mesh:
 		return fmt.Errorf("the token is for mesh %s, but this cluster is in mesh %s: set the same gossip.mesh in both",
 			t.Mesh, c.local.Mesh)
@@ -311,7 +319,7 @@ func (c *connect) checkOwnNodes(ctx context.Context) error {
 }
 
 // describeIssuer requests the issuer's description and compares clocks.
-func (c *connect) describeIssuer(ctx context.Context) (*LookResponse, error) {
+func (c *connect) describeIssuer(ctx context.Context) (*rpc.LookResponse, error) {
 	began := time.Now()
 	resp, err := c.look(ctx, c.own, false)
 	if err != nil {
@@ -323,7 +331,7 @@ func (c *connect) describeIssuer(ctx context.Context) (*LookResponse, error) {
 		return nil, err
 	}
 	if slices.Contains(c.token.Transit, c.endpoint) { // it may come from a Peering, or be outdated
-		c.issuer.exposure.Transit = merged([]string{c.endpoint}, c.issuer.exposure.Transit)
+		c.issuer.Exposure.Transit = merged([]string{c.endpoint}, c.issuer.Exposure.Transit)
 	}
 	c.request = resp.GetRequest()
 	c.agreeOnIntroductions(!resp.GetIsolated())
@@ -339,7 +347,7 @@ var ErrRenumbered = errors.New(
 func (c *connect) renumber(ctx context.Context, id identity.ClusterID) error {
 	c.info(StageRenumber,
 		"cluster ID %d of %s is already used in the mesh of %s: switching to ID %d and restarting the agents",
-		c.own.info.ID, c.own.info.Name, c.token.Cluster, id)
+		c.own.Info.ID, c.own.Info.Name, c.token.Cluster, id)
 	if err := c.local.Renumber(ctx, id); err != nil {
 		return err
 	}
@@ -359,22 +367,22 @@ func (e *ConflictError) Error() string {
 
 // readIssuer parses the issuer's description, and rejects a cluster that does
 // not match the token or runs an unsupported version.
-func (c *connect) readIssuer(resp *LookResponse) (side, error) {
-	if got := resp.GetIssuer().GetProtocol(); got != Protocol {
-		return side{}, errors.New(protocolConflict(c.local.Self.Cluster, Protocol, c.token.Cluster, got))
+func (c *connect) readIssuer(resp *rpc.LookResponse) (preflight.Side, error) {
+	if got := resp.GetIssuer().GetProtocol(); got != preflight.Protocol {
+		return preflight.Side{}, errors.New(preflight.ProtocolConflict(c.local.Self.Cluster, preflight.Protocol, c.token.Cluster, got))
 	}
-	issuer, err := parseSide(resp.GetIssuer())
+	issuer, err := preflight.ParseSide(resp.GetIssuer())
 	if err != nil {
-		return side{}, fmt.Errorf("cluster %s sent invalid cluster information: %w", c.token.Cluster, err)
+		return preflight.Side{}, fmt.Errorf("cluster %s sent invalid cluster information: %w", c.token.Cluster, err)
 	}
-	if issuer.info.Name != c.token.Cluster || issuer.authority != c.token.Authority {
-		return side{}, fmt.Errorf("the token is from cluster %s, but cluster %s responded at %s",
-			c.token.Cluster, issuer.info.Name, c.endpoint)
+	if issuer.Info.Name != c.token.Cluster || issuer.Authority != c.token.Authority {
+		return preflight.Side{}, fmt.Errorf("the token is from cluster %s, but cluster %s responded at %s",
+			c.token.Cluster, issuer.Info.Name, c.endpoint)
 	}
-	if err := checkVersion(issuer.info); err != nil {
-		return side{}, err
+	if err := preflight.CheckVersion(issuer.Info); err != nil {
+		return preflight.Side{}, err
 	}
-	issuer.hub = c.token.Hub
+	issuer.Hub = c.token.Hub
 	return issuer, nil
 }
 
@@ -386,55 +394,55 @@ func (c *connect) checkClock(theirs, received time.Time, took time.Duration) err
 		ahead = "behind"
 		skew = -skew
 	}
-	check := Check{
-		Name: CheckClock, From: c.local.Self.Cluster, To: c.token.Cluster, Target: c.endpoint, Outcome: OK, Took: took,
+	check := peercheck.Check{
+		Name: peercheck.CheckClock, From: c.local.Self.Cluster, To: c.token.Cluster, Target: c.endpoint, Outcome: peercheck.OK, Took: took,
 		Detail: fmt.Sprintf("%s's clock is %s %s this node's", c.token.Cluster, skew.Round(time.Millisecond), ahead),
 	}
 	if skew < time.Millisecond {
 		check.Detail = "in sync, to within " + max(took.Round(time.Millisecond), time.Millisecond).String()
 	}
 	if skew > maxSkew {
-		check.Outcome = Failed
+		check.Outcome = peercheck.Failed
 		check.Cause = fmt.Sprintf(
 			"certificates and tokens require clocks within %s of each other: synchronize them, for example with NTP",
 			maxSkew)
 	}
 	c.checkReporter(StagePreflight)(check)
-	if check.Outcome != OK {
-		return &checkError{check, nil}
+	if check.Outcome != peercheck.OK {
+		return &peernet.CheckError{Check: check, Err: nil}
 	}
 	return nil
 }
 
 // plan reports the planned changes.
 func (c *connect) plan() {
-	i := c.issuer.info
+	i := c.issuer.Info
 	c.info(StagePlan, "%s has cluster ID %d, pod CIDR %s, service CIDR %s, version %s",
 		i.Name, i.ID, formatPrefixes(i.PodCIDRs), formatPrefixes(i.ServiceCIDRs), i.Version)
 	c.planPath()
 	c.planAliases()
 	c.info(StagePlan, "%s and %s each get a user in the other's etcd, with read-only access to its exports",
-		c.own.info.Name, i.Name)
+		c.own.Info.Name, i.Name)
 	if c.merge != nil {
 		c.planMerge()
 		return
 	}
-	if string(c.own.ring) != string(c.issuer.ring) {
-		follower := c.own.info.Name
+	if string(c.own.Ring) != string(c.issuer.Ring) {
+		follower := c.own.Info.Name
 		leader := i.Name
-		if c.own.leads {
+		if c.own.Leads {
 			follower, leader = leader, follower
 		}
 		c.info(StagePlan, "%s will switch to the gossip keys of %s's mesh", follower, leader)
 	}
 	var joined, apart []string
-	for _, k := range c.issuer.peers {
-		switch _, already := c.own.peer(k.info.Name); {
-		case k.info.Name == c.own.info.Name || already || k.state != Connected:
-		case c.isolated || !k.introduced:
-			apart = append(apart, k.info.Name)
+	for _, k := range c.issuer.Peers {
+		switch _, already := c.own.Peer(k.Info.Name); {
+		case k.Info.Name == c.own.Info.Name || already || k.State != records.Connected:
+		case c.isolated || !k.Introduced:
+			apart = append(apart, k.Info.Name)
 		default:
-			joined = append(joined, k.info.Name)
+			joined = append(joined, k.Info.Name)
 		}
 	}
 	if len(joined) > 0 {
@@ -448,35 +456,35 @@ func (c *connect) plan() {
 
 // planAliases reports which CIDRs get aliases.
 func (c *connect) planAliases() {
-	i := c.issuer.info
-	if c.own.info.AliasesAll(i) {
+	i := c.issuer.Info
+	if c.own.Info.AliasesAll(i) {
 		c.noticeByAddress()
 		return
 	}
-	if c.requested && c.own.path == ChooseDirect {
+	if c.requested && c.own.Path == records.ChooseDirect {
 		c.notice(StagePlan, "pods that connect to the other cluster's node IPs will use the tunnel, and must reconnect: "+
 			"for firewalls and allow lists, see docs/use/ports.md#existing-traffic-between-the-clusters")
 	}
-	for _, a := range c.planned.aliases {
-		why := cmp.Or(c.planned.obstacles[a.Real], "overlaps another cluster's CIDR")
+	for _, a := range c.planned.Aliases {
+		why := cmp.Or(c.planned.Obstacles[a.Real], "overlaps another cluster's CIDR")
 		if a.Local.IsValid() {
-			c.notice(StagePlan, "%s of %s %s: %s will use the alias %s", a.Real, i.Name, why, c.own.info.Name, a.Local)
+			c.notice(StagePlan, "%s of %s %s: %s will use the alias %s", a.Real, i.Name, why, c.own.Info.Name, a.Local)
 		} else {
 			c.notice(StagePlan, "%s of %s %s and is too large for an alias: "+
 				"clients in %s reach global services through their own cluster's IPs",
-				a.Real, i.Name, why, c.own.info.Name)
+				a.Real, i.Name, why, c.own.Info.Name)
 		}
 	}
-	if len(podAliases(c.planned.aliases, i)) > 0 {
+	if len(records.PodAliases(c.planned.Aliases, i)) > 0 {
 		c.notice(StagePlan, "%s; these need pod CIDRs that do not overlap", aliasLimits)
 	}
-	if slices.ContainsFunc(c.issuer.others(c.own), func(other identity.ClusterInfo) bool {
+	if slices.ContainsFunc(c.issuer.Others(c.own), func(other identity.ClusterInfo) bool {
 		return slices.ContainsFunc(other.Ranges(), func(r netip.Prefix) bool {
-			return overlapsAny(r, c.own.info.Ranges())
+			return records.OverlapsAny(r, c.own.Info.Ranges())
 		})
 	}) {
 		c.notice(StagePlan, "%s will assign aliases to the overlapping CIDRs of %s: see clustermesh peers there",
-			i.Name, c.own.info.Name)
+			i.Name, c.own.Info.Name)
 	}
 }
 
@@ -485,12 +493,12 @@ func (c *connect) verify(ctx context.Context) error {
 	ctx, cancel := c.withTimeout(ctx, verifyTimeout, verifyTrips)
 	defer cancel()
 	var fallingBack sync.Mutex
-	report := func(check Check) {
+	report := func(check peercheck.Check) {
 		if errors.Is(ctx.Err(), context.Canceled) {
 			return // the check failed because it was canceled
 		}
 		c.checkReporter(StageVerify)(check)
-		if check.Outcome == Failed {
+		if check.Outcome == peercheck.Failed {
 			fallingBack.Lock()
 			defer fallingBack.Unlock()
 			if _, ok := c.nextPath(); ok {
@@ -500,7 +508,7 @@ func (c *connect) verify(ctx context.Context) error {
 	}
 	there := make(chan error, 1)
 	go func() {
-		there <- c.callPeer(ctx, func(l *link) error { return c.connector.client.remoteVerify(ctx, l, true, report) })
+		there <- c.callPeer(ctx, func(l *rpc.Link) error { return c.connector.client.remoteVerify(ctx, l, true, report) })
 	}()
 	here := c.local.Verify(ctx, c.peer, true, report)
 	if here != nil {
@@ -508,7 +516,7 @@ func (c *connect) verify(ctx context.Context) error {
 		cancel() // the peer's remaining results no longer matter
 	}
 	theirs := <-there
-	if here != nil && (errors.Is(theirs, context.Canceled) || codeOf(theirs) == codes.Canceled) {
+	if here != nil && (errors.Is(theirs, context.Canceled) || rpc.CodeOf(theirs) == codes.Canceled) {
 		theirs = nil
 	}
 	if err := errors.Join(here, theirs); err != nil {
@@ -522,21 +530,21 @@ func (c *connect) verify(ctx context.Context) error {
 func (c *connect) confirm(ctx context.Context) error {
 	ctx, cancel := c.withTimeout(ctx, joinTimeout, rtt.Request)
 	defer cancel()
-	err := c.callPeer(ctx, func(l *link) error {
-		_, err := l.Confirm(ctx, &ConfirmRequest{})
+	err := c.callPeer(ctx, func(l *rpc.Link) error {
+		_, err := l.Confirm(ctx, &rpc.ConfirmRequest{})
 		return err
 	})
 	if err != nil {
 		return err
 	}
-	p, found, err := c.connector.records.get(ctx, c.peer.Name())
+	p, found, err := c.connector.records.Get(ctx, c.peer.Name())
 	switch {
 	case err != nil:
 		return err
 	case !found || p.Connection() != c.peer.Connection():
 		return fmt.Errorf("peer %s was disconnected by another command", c.peer.Name())
 	}
-	return c.connector.records.markConnected(ctx, p)
+	return c.connector.records.MarkConnected(ctx, p)
 }
 
 // formatPrefixes formats prefixes as a comma-separated list.

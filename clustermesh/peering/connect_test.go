@@ -7,6 +7,11 @@ import (
 	"testing"
 	"time"
 
+	"causeway/clustermesh/peering/castore"
+	"causeway/clustermesh/peering/internal/rpc"
+	"causeway/clustermesh/peering/peercheck"
+	"causeway/clustermesh/peering/records"
+	"causeway/clustermesh/peering/tokens"
 	"causeway/identity/pki"
 	"causeway/kvstore"
 	"causeway/kvstore/etcd"
@@ -16,7 +21,7 @@ func TestConnect(t *testing.T) {
 	west := newEtcdCluster(t, "west", 2)
 	east := newEtcdCluster(t, "east", 1)
 	must(t, west.Store.Put(t.Context(), kvstore.Prefix+"cluster", []byte("exported")))
-	text := west.token(TokenOptions{})
+	text := west.token(tokens.Options{})
 	e, err := east.connect(text, ConnectOptions{})
 	if err != nil {
 		t.Fatalf("%v\n%s", err, e)
@@ -46,7 +51,7 @@ func TestConnect(t *testing.T) {
 			t.Errorf("no %q in\n%s", line, e)
 		}
 	}
-	if east.state("west") != Connected || west.state("east") != Connected {
+	if east.state("west") != records.Connected || west.state("east") != records.Connected {
 		t.Errorf("states %s and %s", east.state("west"), west.state("east"))
 	}
 	if string(east.Ring().Keys[0]) != string(west.Ring().Keys[0]) {
@@ -58,7 +63,7 @@ func TestConnect(t *testing.T) {
 			t.Errorf("users of %s: %q, want %s", c.Self.Cluster, got, p.User)
 		}
 		report, err := c.Ask(t.Context(), p)
-		if err != nil || report.State != Connected || report.Node.Cluster != peer || report.MTU != 1450 {
+		if err != nil || report.State != records.Connected || report.Node.Cluster != peer || report.MTU != 1450 {
 			t.Errorf("%s asks %s: %+v, %v", c.Self.Cluster, peer, report, err)
 		}
 		if strings.Contains(c.logged(), "PRIVATE KEY") || strings.Contains(c.logged(), text) {
@@ -72,7 +77,7 @@ func TestConnect(t *testing.T) {
 	for name, err := range map[string]error{
 		"writing":                    store.Put(t.Context(), kvstore.Prefix+"cluster", nil),
 		"deleting":                   store.Delete(t.Context(), kvstore.Prefix+"cluster"),
-		"reading the authority":      second(store.Get(t.Context(), AuthorityKey)),
+		"reading the authority":      second(store.Get(t.Context(), castore.Key)),
 		"reading what is private":    second(store.List(t.Context(), kvstore.PrivatePrefix)),
 		"reading everything":         second(store.List(t.Context(), "")),
 		"reading what is not ours":   second(store.Get(t.Context(), "other")),
@@ -84,14 +89,14 @@ func TestConnect(t *testing.T) {
 	}
 	_, err = east.connect(text, ConnectOptions{})
 	wantError(t, err, "the token was already used by cluster east at", "create a new one")
-	_, err = east.connect(west.token(TokenOptions{}), ConnectOptions{})
+	_, err = east.connect(west.token(tokens.Options{}), ConnectOptions{})
 	wantError(t, err, "already connected with west since", "disconnect first")
 }
 
 func second[T any](_ T, err error) error { return err }
 
 // dialAs connects to a cluster's etcd with the credentials in a peer's record.
-func (c *cluster) dialAs(record Peer) kvstore.Store {
+func (c *cluster) dialAs(record records.Peer) kvstore.Store {
 	authority, err := pki.ParseCert([]byte(record.Authority))
 	must(c.t, err)
 	store, err := etcd.Dial(context.Background(), c.storeConfig(authority, pki.Pair{
@@ -116,7 +121,7 @@ func TestDisconnect(t *testing.T) {
 	if err != nil || !done.Known || !done.Told || time.Since(began) > 20*time.Second {
 		t.Fatalf("%+v in %s, %v", done, time.Since(began), err)
 	}
-	if east.state("west") != "" || west.state("east") != Left || len(east.readers())+len(west.readers()) != 0 {
+	if east.state("west") != "" || west.state("east") != records.Left || len(east.readers())+len(west.readers()) != 0 {
 		t.Errorf("left: %q and %q, users %q and %q",
 			east.state("west"), west.state("east"), east.readers(), west.readers())
 	}
@@ -136,10 +141,10 @@ func TestDisconnect(t *testing.T) {
 	if _, err := west.dialAs(first).Get(t.Context(), kvstore.Prefix+"cluster"); err == nil {
 		t.Error("the first certificate is good again")
 	}
-	if _, err := east.Ask(t.Context(), first); !errors.Is(err, ErrLeft) {
+	if _, err := east.Ask(t.Context(), first); !errors.Is(err, records.ErrLeft) {
 		t.Errorf("asking with the first certificate: %v", err)
 	}
-	if east.state("west") != Connected {
+	if east.state("west") != records.Connected {
 		t.Error("an answer to the first certificate ended the second connection")
 	}
 	_, err = west.dialAs(again).Get(t.Context(), kvstore.Prefix+"cluster")
@@ -155,28 +160,28 @@ func TestDisconnect(t *testing.T) {
 		t.Fatalf("%+v in %s, %v", done, time.Since(began), err)
 	}
 	record := west.peer("east")
-	if record.State != Connected {
+	if record.State != records.Connected {
 		t.Fatalf("west's record is %s already", record.State)
 	}
 	if _, err := east.dialAs(record).Get(t.Context(), kvstore.Prefix+"cluster"); err == nil {
 		t.Error("west still reads east's store")
 	}
 	west.restart()
-	if _, err := west.Ask(t.Context(), record); !errors.Is(err, ErrLeft) {
+	if _, err := west.Ask(t.Context(), record); !errors.Is(err, records.ErrLeft) {
 		t.Errorf("west asks: %v, want ErrLeft", err)
 	}
-	if west.state("east") != Left || len(west.readers()) != 0 {
+	if west.state("east") != records.Left || len(west.readers()) != 0 {
 		t.Errorf("west's record is %q, users %q", west.state("east"), west.readers())
 	}
 	for name, err := range map[string]error{
 		"report": second(west.Ask(t.Context(), record)), "renew": west.Renew(t.Context(), "east"),
-		"verify": west.AskChecks(t.Context(), record, func(Check) {}),
+		"verify": west.AskChecks(t.Context(), record, func(peercheck.Check) {}),
 		"confirm": west.client.call(t.Context(),
-			record, func(l *link) error { return second(l.Confirm(t.Context(), &ConfirmRequest{})) }),
+			record, func(l *rpc.Link) error { return second(l.Confirm(t.Context(), &rpc.ConfirmRequest{})) }),
 		"invite": west.client.call(t.Context(),
-			record, func(l *link) error { return second(l.Invite(t.Context(), &InviteRequest{Cluster: "x"})) }),
+			record, func(l *rpc.Link) error { return second(l.Invite(t.Context(), &rpc.InviteRequest{Cluster: "x"})) }),
 	} {
-		if !errors.Is(err, ErrLeft) {
+		if !errors.Is(err, records.ErrLeft) {
 			t.Errorf("%s: %v, want ErrLeft", name, err)
 		}
 	}
@@ -211,7 +216,7 @@ func TestDisconnectSaysWhatIsMissing(t *testing.T) {
 	east.noAdmin = errors.New("no way")
 	_, err := east.Disconnect(t.Context(), "west", true)
 	wantError(t, err, "the peer record remains, try again", "no way")
-	if east.state("west") != Connected {
+	if east.state("west") != records.Connected {
 		t.Error("the record is gone though the user is not")
 	}
 	east.noAdmin = nil
@@ -220,7 +225,7 @@ func TestDisconnectSaysWhatIsMissing(t *testing.T) {
 	wantError(t, err, "the local etcd is required, so nothing was changed")
 	east.Store.(*etcd.Memory).Reconnect()
 	done, err := east.Disconnect(t.Context(), "west", true)
-	if err != nil || done.Told || west.state("east") != Connected {
+	if err != nil || done.Told || west.state("east") != records.Connected {
 		t.Errorf("forced: %+v, %v; west says %s", done, err, west.state("east"))
 	}
 }
@@ -228,7 +233,7 @@ func TestDisconnectSaysWhatIsMissing(t *testing.T) {
 // wantEmpty fails if any state of a connection remains.
 func (c *cluster) wantEmpty() {
 	c.t.Helper()
-	entries, err := c.Store.List(c.t.Context(), PeersPrefix)
+	entries, err := c.Store.List(c.t.Context(), records.PeersPrefix)
 	must(c.t, err)
 	if len(entries) != 0 || len(c.readers()) != 0 {
 		c.t.Errorf("left in %s: %d records, users %q", c.Self.Cluster, len(entries), c.readers())
@@ -241,10 +246,10 @@ func (c *cluster) wantEmpty() {
 func TestNothingIsLeftOfAFailedConnect(t *testing.T) {
 	west := newCluster(t, "west", 2)
 	east := newCluster(t, "east", 1)
-	silent := func(context.Context, Peer) error { return errSilent }
-	hangs := func(ctx context.Context, _ Peer) error { <-ctx.Done(); return ctx.Err() }
+	silent := func(context.Context, records.Peer) error { return errSilent }
+	hangs := func(ctx context.Context, _ records.Peer) error { <-ctx.Done(); return ctx.Err() }
 	for name, tc := range map[string]struct {
-		here, there func(context.Context, Peer) error
+		here, there func(context.Context, records.Peer) error
 		adopt       error
 		want        string
 	}{
@@ -259,7 +264,7 @@ func TestNothingIsLeftOfAFailedConnect(t *testing.T) {
 			adopt := east.Adopt
 			defer func() { east.Adopt = adopt }()
 			east.Adopt = func(context.Context, [][]byte) error { return tc.adopt }
-			text := west.token(TokenOptions{})
+			text := west.token(tokens.Options{})
 			e, err := east.connect(text, ConnectOptions{})
 			wantError(t, err, tc.want)
 			if !strings.Contains(e.String(), "undo west: rolling back") {
@@ -279,8 +284,8 @@ func TestCanceledConnect(t *testing.T) {
 	east := newCluster(t, "east", 1)
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	east.setVerify(func(ctx context.Context, _ Peer) error { cancel(); <-ctx.Done(); return ctx.Err() })
-	err := east.Connect(ctx, west.token(TokenOptions{}), ConnectOptions{}, func(Event) {})
+	east.setVerify(func(ctx context.Context, _ records.Peer) error { cancel(); <-ctx.Done(); return ctx.Err() })
+	err := east.Connect(ctx, west.token(tokens.Options{}), ConnectOptions{}, func(Event) {})
 	wantError(t, err, "context canceled")
 	east.wantEmpty()
 	west.wantEmpty()
@@ -289,15 +294,15 @@ func TestCanceledConnect(t *testing.T) {
 func TestOneConnectAtATime(t *testing.T) {
 	west := newCluster(t, "west", 2)
 	east := newCluster(t, "east", 1)
-	east.setVerify(func(context.Context, Peer) error {
-		_, err := east.connect(west.token(TokenOptions{}), ConnectOptions{})
+	east.setVerify(func(context.Context, records.Peer) error {
+		_, err := east.connect(west.token(tokens.Options{}), ConnectOptions{})
 		wantError(t, err, "node node1 has been running a connect for ")
 		return nil
 	})
 	east.mustConnect(west)
 
 	// The lock of a connect that died is taken over.
-	must(t, east.Store.Put(t.Context(), connectingKey, encode(lockOwner{"node2", time.Now().Add(-3 * time.Minute)})))
-	_, err := east.connect(west.token(TokenOptions{}), ConnectOptions{})
+	must(t, east.Store.Put(t.Context(), connectingKey, records.Encode(lockOwner{"node2", time.Now().Add(-3 * time.Minute)})))
+	_, err := east.connect(west.token(tokens.Options{}), ConnectOptions{})
 	wantError(t, err, "already connected")
 }

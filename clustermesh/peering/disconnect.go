@@ -7,6 +7,9 @@ import (
 	"sync"
 	"time"
 
+	"causeway/clustermesh/peering/internal/rpc"
+	"causeway/clustermesh/peering/peerstore"
+	"causeway/clustermesh/peering/records"
 	"causeway/internal/intent"
 	"causeway/internal/validate"
 	"causeway/internal/wait/rtt"
@@ -35,7 +38,7 @@ type Disconnected struct {
 // disconnector ends connections at this cluster's request.
 type disconnector struct {
 	*Config
-	records   *recordStore
+	records   *peerstore.Store
 	client    *peerClient
 	decisions *Decisions
 	// notifyTimeout equals the constant, except in tests.
@@ -47,7 +50,7 @@ func (d *disconnector) disconnect(ctx context.Context, name string, force bool) 
 	if err := validate.Name("cluster", name); err != nil {
 		return done, err
 	}
-	p, found, err := d.records.get(ctx, name)
+	p, found, err := d.records.Get(ctx, name)
 	if err != nil {
 		return done, fmt.Errorf("disconnect %s: the local etcd is required, so nothing was changed: %w", name, err)
 	}
@@ -86,13 +89,13 @@ func (d *disconnector) disconnect(ctx context.Context, name string, force bool) 
 // remove records the disconnect, which revokes the peer's user and deletes its record.
 // It also ends a connection whose record etcd has lost.
 func (d *disconnector) remove(ctx context.Context, name string) (known bool, err error) {
-	err = d.records.decide(ctx, name, func(s *peerState) error {
-		known = s.record != nil || s.Lost || s.Link.Value.State == intent.Ended
+	err = d.records.Decide(ctx, name, func(s *peerstore.State) error {
+		known = s.Record != nil || s.Lost || s.Link.Value.State == intent.Ended
 		if known {
-			s.disconnect(d.Now())
+			s.Disconnect(d.Now())
 		}
 		return nil
-	}, endOfNewStore...)
+	}, peerstore.EndOfNewStore...)
 	if err != nil {
 		return known, fmt.Errorf("disconnect %s: the peer record remains, try again: %w", name, err)
 	}
@@ -112,7 +115,7 @@ func (d *disconnector) removeLost(ctx context.Context, name string) (known bool,
 	defer cancel()
 	missed, _ := d.decisions.missedIntents(asking)
 
-	for _, i := range append(missed, d.decisions.memory.all()...) {
+	for _, i := range append(missed, d.decisions.memory.All()...) {
 		if i.Peer != name || i.Link.Value.State != intent.Active {
 			continue
 		}
@@ -130,11 +133,11 @@ func (d *disconnector) removeLost(ctx context.Context, name string) (known bool,
 // collectTimeout limits how long the disconnect of an unknown peer waits for other nodes.
 const collectTimeout = 2 * time.Second
 
-func (d *disconnector) notify(ctx context.Context, p Peer, force bool) error {
+func (d *disconnector) notify(ctx context.Context, p records.Peer, force bool) error {
 	if force {
 		return errors.New("notification was skipped")
 	}
-	if p.State == Left {
+	if p.State == records.Left {
 		return nil // the peer disconnected first
 	}
 	timeout := d.notifyTimeout
@@ -152,7 +155,7 @@ func (d *disconnector) notify(ctx context.Context, p Peer, force bool) error {
 // rttTo returns the current RTT to a peer. A CA holder has no probes, and may not
 // have contacted the peer for an hour, so it also asks an agent.
 func (d *disconnector) rttTo(ctx context.Context, peer string) time.Duration {
-	measured := d.client.network.rttTo(peer)
+	measured := d.client.network.RTT(peer)
 	if d.ProbedRTT != nil {
 		return measured
 	}
@@ -164,15 +167,15 @@ func (d *disconnector) rttTo(ctx context.Context, peer string) time.Duration {
 
 // sendLeave notifies a peer that this cluster has disconnected it. It also
 // succeeds if the peer knows of no connection.
-func (c *peerClient) sendLeave(ctx context.Context, p Peer, undo bool) error {
-	err := c.call(ctx, p, func(l *link) error {
+func (c *peerClient) sendLeave(ctx context.Context, p records.Peer, undo bool) error {
+	err := c.call(ctx, p, func(l *rpc.Link) error {
 		if p.ByTransit() {
-			return depart(ctx, l, &LeaveRequest{Undo: undo})
+			return depart(ctx, l, &rpc.LeaveRequest{Undo: undo})
 		}
-		_, err := l.Leave(ctx, &LeaveRequest{Undo: undo})
+		_, err := l.Leave(ctx, &rpc.LeaveRequest{Undo: undo})
 		return err
 	})
-	if errors.Is(err, ErrLeft) {
+	if errors.Is(err, records.ErrLeft) {
 		return nil
 	}
 	return err

@@ -9,6 +9,12 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"causeway/clustermesh/peering/castore"
+	"causeway/clustermesh/peering/gossipkeys"
+	"causeway/clustermesh/peering/peerstore"
+	"causeway/clustermesh/peering/records"
+	"causeway/clustermesh/peering/tokens"
 )
 
 // TestDocumentedFormats checks docs/develop/formats.md against the encoders and
@@ -16,17 +22,17 @@ import (
 func TestDocumentedFormats(t *testing.T) {
 	page := string(mustGet[[]byte](t)(os.ReadFile("../../docs/develop/formats.md")))
 
-	token, err := ParseToken(regexp.MustCompile(`cm1\.[A-Za-z0-9_-]{20,}`).FindString(page))
+	token, err := tokens.Parse(regexp.MustCompile(`cm1\.[A-Za-z0-9_-]{20,}`).FindString(page))
 	must(t, err)
 	if token.Cluster != "west" || !token.Expires.Equal(time.Date(2026, 10, 1, 12, 15, 0, 0, time.UTC)) {
 		t.Errorf("the token is %+v", token.LogValue())
 	}
 
 	record := documented(t, page, `{"id": "`)
-	r, err := decodeTokenRecord(tokenKey(token.ID), record)
+	r, err := tokens.DecodeRecord(tokens.Key(token.ID), record)
 	must(t, err)
-	same(t, record, encodeTokenRecord(r))
-	if made := recordOf(token); !bytes.Equal(made.Secret, r.Secret) {
+	same(t, record, tokens.EncodeRecord(r))
+	if made := tokens.RecordOf(token); !bytes.Equal(made.Secret, r.Secret) {
 		t.Error("the record is not the token's")
 	}
 
@@ -35,11 +41,11 @@ func TestDocumentedFormats(t *testing.T) {
 	p.Cert = "…"
 	p.Key = "…"
 	p.Cluster.Version = "v0.7.0"
-	same(t, documented(t, page, `{"cluster": {"name": "west"`), EncodePeer(p))
+	same(t, documented(t, page, `{"cluster": {"name": "west"`), records.EncodePeer(p))
 
 	for _, key := range []string{
-		AuthorityKey, RingKey, PeerKey("CLUSTER"), tokenKey("ID"), connectingKey, newStoreKey, restoredKey,
-		intentPrefix + "CLUSTER",
+		castore.Key, gossipkeys.RingKey, records.PeerKey("CLUSTER"), tokens.Key("ID"), connectingKey, peerstore.NewStoreKey, peerstore.RestoredKey,
+		peerstore.IntentPrefix + "CLUSTER",
 	} {
 		if name := "| `" + strings.TrimPrefix(key, "causeway/private/v1/") + "` |"; !strings.Contains(page, name) {
 			t.Errorf("the page hasn't %s", name)

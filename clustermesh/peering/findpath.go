@@ -9,6 +9,14 @@ import (
 	"time"
 
 	"causeway/clustermesh/internal/nodelink"
+	"causeway/clustermesh/peering/internal/hostport"
+	"causeway/clustermesh/peering/internal/mergeplan"
+	"causeway/clustermesh/peering/internal/peernet"
+	"causeway/clustermesh/peering/internal/rpc"
+	"causeway/clustermesh/peering/peercheck"
+	"causeway/clustermesh/peering/preflight"
+	"causeway/clustermesh/peering/records"
+	"causeway/clustermesh/peering/tokens"
 	"causeway/internal/wait"
 	"causeway/internal/wait/rtt"
 )
@@ -22,22 +30,22 @@ type trial struct {
 	// These are copies, because the connect changes its own while a fallback's
 	// trial is still running.
 	issuerConn
-	own, issuer side
-	path        PathChoice
+	own, issuer preflight.Side
+	path        records.PathChoice
 	// The other fields may be read once done is closed.
 	done   chan struct{}
-	checks []Check
+	checks []peercheck.Check
 	err    error
 }
 
 // findPath sets c.own.path to the best path that passes preflight, and c.fallbacks
 // to those after it. first is the issuer's response about the direct path.
-func (c *connect) findPath(ctx context.Context, first *LookResponse) error {
-	c.own.leads = shouldLead(c.own, c.issuer)
-	c.merging = c.lock != nil && needsMerge(c.own, c.issuer, c.isolated)
-	var viable []PathChoice
+func (c *connect) findPath(ctx context.Context, first *rpc.LookResponse) error {
+	c.own.Leads = preflight.ShouldLead(c.own, c.issuer)
+	c.merging = c.lock != nil && mergeplan.Needed(c.own, c.issuer, c.isolated)
+	var viable []records.PathChoice
 	var fewest []string
-	for _, path := range candidatePaths(c.own, c.issuer, c.choice) {
+	for _, path := range preflight.CandidatePaths(c.own, c.issuer, c.choice) {
 		all, err := c.conflictsOn(ctx, path, first)
 		switch {
 		case err != nil:
@@ -47,7 +55,7 @@ func (c *connect) findPath(ctx context.Context, first *LookResponse) error {
 			continue
 		case fewest == nil || len(all) < len(fewest):
 			fewest = all
-			c.own.path = path
+			c.own.Path = path
 		}
 		fact, _, _ := strings.Cut(all[0], ": ") // the fix is irrelevant if another path works
 		c.rejected = append(c.rejected, fmt.Errorf("%s: %s", path, fact))
@@ -66,7 +74,7 @@ func (c *connect) findPath(ctx context.Context, first *LookResponse) error {
 		<-t.done
 		if t.err == nil {
 			c.reportTrials(t)
-			c.own.path = t.path
+			c.own.Path = t.path
 			c.fallbacks = trials[i+1:]
 			return nil
 		}
@@ -84,19 +92,19 @@ func (c *connect) findPath(ctx context.Context, first *LookResponse) error {
 }
 
 // ownSideOn returns this cluster's description for a request about a path.
-func (c *connect) ownSideOn(path PathChoice) side {
+func (c *connect) ownSideOn(path records.PathChoice) preflight.Side {
 	own := c.own
-	own.path = path
+	own.Path = path
 	return own
 }
 
 // conflictsOn returns the conflicts that either cluster finds on a path.
-func (c *connect) conflictsOn(ctx context.Context, path PathChoice, resp *LookResponse) (all []string, err error) {
+func (c *connect) conflictsOn(ctx context.Context, path records.PathChoice, resp *rpc.LookResponse) (all []string, err error) {
 	own := c.ownSideOn(path)
-	if obstacle := pathObstacle(own, c.issuer, path); obstacle != "" {
+	if obstacle := preflight.PathObstacle(own, c.issuer, path); obstacle != "" {
 		return []string{obstacle}, nil
 	}
-	if path != ChooseDirect || own.leads {
+	if path != records.ChooseDirect || own.Leads {
 		if resp, err = c.look(ctx, own, false); err != nil {
 			return nil, err
 		}
@@ -106,37 +114,37 @@ func (c *connect) conflictsOn(ctx context.Context, path PathChoice, resp *LookRe
 	if err != nil {
 		return nil, err
 	}
-	all = append(conflicts(own, c.issuer), aliasConflicts...)
+	all = append(preflight.Conflicts(own, c.issuer), aliasConflicts...)
 	for _, conflict := range resp.GetConflicts()[:min(len(resp.GetConflicts()), 64)] {
 		if sentence := nodelink.Sanitize(conflict); !slices.Contains(all, sentence) {
 			all = append(all, sentence)
 		}
 	}
 	if c.merging {
-		all = except(all, meshConflicts(own, c.issuer))
+		all = hostport.Except(all, preflight.MeshConflicts(own, c.issuer))
 	}
 	return all, nil
 }
 
 // conflictError returns the conflicts of c.own.path as an error.
 func (c *connect) conflictError(all []string) error {
-	all, code := withoutMeshAdvice(all, c.own, c.issuer)
-	err := withCode(code, &ConflictError{Cluster: c.token.Cluster, Conflicts: all})
-	if k, ok := c.own.peer(c.token.Cluster); ok && k.state == Connected && !k.replaceable && !c.choice.auto() &&
-		k.authority == c.issuer.authority {
-		if k.declared {
-			return fmt.Errorf("%w; to change only the path, set spec.path in the Peering %s instead", err, k.info.Name)
+	all, code := mergeplan.WithoutMeshAdvice(all, c.own, c.issuer)
+	err := rpc.WithCode(code, &ConflictError{Cluster: c.token.Cluster, Conflicts: all})
+	if k, ok := c.own.Peer(c.token.Cluster); ok && k.State == records.Connected && !k.Replaceable && !c.choice.IsAuto() &&
+		k.Authority == c.issuer.Authority {
+		if k.Declared {
+			return fmt.Errorf("%w; to change only the path, set spec.path in the Peering %s instead", err, k.Info.Name)
 		}
 		return fmt.Errorf("%w; to change only the path, run this in %s instead: clustermesh peers set-path %s %s",
-			err, c.own.info.Name, c.token.Cluster, c.choice)
+			err, c.own.Info.Name, c.token.Cluster, c.choice)
 	}
-	if c.own.path == ChooseDirect && len(nodeConflicts(c.own, c.issuer)) > 0 {
+	if c.own.Path == records.ChooseDirect && len(preflight.NodeConflicts(c.own, c.issuer)) > 0 {
 		return &NoPathError{err, pathAdvice(c.own, c.issuer, c.choice)}
 	}
 	return err
 }
 
-func (c *connect) startTrial(ctx context.Context, path PathChoice) *trial {
+func (c *connect) startTrial(ctx context.Context, path records.PathChoice) *trial {
 	t := &trial{
 		issuerConn: c.issuerConn, own: c.ownSideOn(path), issuer: c.issuer, path: path, done: make(chan struct{}),
 	}
@@ -157,31 +165,31 @@ func (c *connect) reportTrials(trials ...*trial) {
 
 // tryPath probes t.own.path from both clusters at once. A transit path needs one
 // direction to work, and the others both.
-func (t *trial) tryPath(ctx context.Context) (checks []Check, err error) {
-	byTransit := t.own.path.byTransit()
+func (t *trial) tryPath(ctx context.Context) (checks []peercheck.Check, err error) {
+	byTransit := t.own.Path.ByTransit()
 	if byTransit && (t.token.Hub != "" || slices.Contains(t.token.Transit, t.endpoint)) {
 		return nil, nil
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	probes := []func(context.Context, func(Check)) error{t.probeIssuer, t.probeBack}
+	probes := []func(context.Context, func(peercheck.Check)) error{t.probeIssuer, t.probeBack}
 	switch {
 	case !byTransit:
 		probes = append(probes, t.probeAPI)
-	case len(t.issuer.exposure.Transit) == 0:
+	case len(t.issuer.Exposure.Transit) == 0:
 		probes = probes[1:]
-	case len(t.own.exposure.Transit) == 0:
+	case len(t.own.Exposure.Transit) == 0:
 		probes = probes[:1]
 	}
 	type result struct {
-		checks []Check
+		checks []peercheck.Check
 		err    error
 	}
 	results := make(chan result, len(probes))
 	for _, try := range probes {
 		go func() {
 			var r result
-			r.err = try(ctx, func(check Check) { r.checks = append(r.checks, check) })
+			r.err = try(ctx, func(check peercheck.Check) { r.checks = append(r.checks, check) })
 			results <- r
 		}()
 	}
@@ -202,24 +210,24 @@ func (t *trial) tryPath(ctx context.Context) (checks []Check, err error) {
 }
 
 // probeIssuer tries the issuer's etcd, or its transit port.
-func (t *trial) probeIssuer(ctx context.Context, report func(Check)) error {
-	if !t.own.path.byTransit() {
-		return t.network.proberOf(t.token.Cluster).probeStore(ctx, t.issuer.on(t.own.path.path()), report)
+func (t *trial) probeIssuer(ctx context.Context, report func(peercheck.Check)) error {
+	if !t.own.Path.ByTransit() {
+		return t.network.ProberOf(t.token.Cluster).ProbeStore(ctx, t.issuer.On(t.own.Path.Path()), report)
 	}
-	open := func(ctx context.Context, at string, report func(Check)) (net.Conn, error) {
-		return t.apiProbe(t.own, at, report).openAsGuest(ctx, guestKey(t.token.Secret))
+	open := func(ctx context.Context, at string, report func(peercheck.Check)) (net.Conn, error) {
+		return t.apiProbe(t.own, at, report).OpenAsGuest(ctx, tokens.GuestKey(t.token.Secret))
 	}
-	return probeAny(ctx, t.issuer.exposure.Transit, report, open)
+	return peernet.ProbeAny(ctx, t.issuer.Exposure.Transit, report, open)
 }
 
 // probeAPI tries the issuer's peering API, unless dial has.
-func (t *trial) probeAPI(ctx context.Context, report func(Check)) error {
-	endpoints := t.issuer.on(t.own.path.path()).endpoints
-	if slices.Contains(endpoints, t.endpoint) || len(candidatePaths(t.own, t.issuer, ChooseAuto)) == 1 {
+func (t *trial) probeAPI(ctx context.Context, report func(peercheck.Check)) error {
+	endpoints := t.issuer.On(t.own.Path.Path()).Endpoints
+	if slices.Contains(endpoints, t.endpoint) || len(preflight.CandidatePaths(t.own, t.issuer, records.ChooseAuto)) == 1 {
 		return nil
 	}
-	err := probeAny(ctx, endpoints, report, func(ctx context.Context, at string, report func(Check)) (net.Conn, error) {
-		return t.apiProbe(t.own, at, report).open(ctx)
+	err := peernet.ProbeAny(ctx, endpoints, report, func(ctx context.Context, at string, report func(peercheck.Check)) (net.Conn, error) {
+		return t.apiProbe(t.own, at, report).Open(ctx)
 	})
 	if err != nil {
 		return fmt.Errorf("%s's peering API cannot be reached: %w", t.token.Cluster, err)
@@ -228,7 +236,7 @@ func (t *trial) probeAPI(ctx context.Context, report func(Check)) error {
 }
 
 // probeBack asks the issuer to probe this cluster's etcd or transit port.
-func (t *trial) probeBack(ctx context.Context, report func(Check)) error {
+func (t *trial) probeBack(ctx context.Context, report func(peercheck.Check)) error {
 	resp, err := t.look(ctx, t.own, true)
 	if err != nil {
 		return err
@@ -238,24 +246,24 @@ func (t *trial) probeBack(ctx context.Context, report func(Check)) error {
 
 // reportProbes reports the issuer's probes, and returns an error if none
 // succeeded.
-func (t *trial) reportProbes(resp *LookResponse, report func(Check)) error {
+func (t *trial) reportProbes(resp *rpc.LookResponse, report func(peercheck.Check)) error {
 	service := "etcd"
-	final := CheckTLS
-	targets := t.own.on(t.own.path.path()).store
-	if t.own.path.byTransit() {
+	final := peercheck.CheckTLS
+	targets := t.own.On(t.own.Path.Path()).Store
+	if t.own.Path.ByTransit() {
 		service = "transit port"
-		final = CheckTCP
-		targets = t.own.exposure.Transit
+		final = peercheck.CheckTCP
+		targets = t.own.Exposure.Transit
 	}
-	var failed *checkError
+	var failed *peernet.CheckError
 	reached := false
-	for _, m := range resp.GetProbes()[:min(len(resp.GetProbes()), 3*maxEndpoints)] {
-		check := parseCheck(m, t.token.Cluster, t.network.Self.Cluster)
+	for _, m := range resp.GetProbes()[:min(len(resp.GetProbes()), 3*hostport.Max)] {
+		check := rpc.ParseCheck(m, t.token.Cluster, t.network.Self.Cluster)
 		report(check)
-		if check.Outcome == Failed && failed == nil {
-			failed = &checkError{check, nil}
+		if check.Outcome == peercheck.Failed && failed == nil {
+			failed = &peernet.CheckError{Check: check, Err: nil}
 		}
-		reached = reached || (check.Name == final && check.Outcome == OK)
+		reached = reached || (check.Name == final && check.Outcome == peercheck.OK)
 	}
 	switch {
 	case reached:
@@ -272,19 +280,19 @@ func (c *connect) planPath() {
 	for _, why := range c.rejected {
 		c.info(StagePlan, "rejected path %s", nodelink.Sanitize(why.Error()))
 	}
-	ours := c.own.info.Name
-	theirs := c.issuer.info.Name
-	switch a, b := c.own.exposure, c.issuer.exposure; {
-	case c.own.hub != "":
+	ours := c.own.Info.Name
+	theirs := c.issuer.Info.Name
+	switch a, b := c.own.Exposure, c.issuer.Exposure; {
+	case c.own.Hub != "":
 		c.planHub()
-	case c.own.path == ChooseDirect:
+	case c.own.Path == records.ChooseDirect:
 		c.info(StagePlan, "path: direct, between the node IPs")
-	case c.own.path == ChoosePublic:
+	case c.own.Path == records.ChoosePublic:
 		c.notice(StagePlan, "path: public, between the nodes' public addresses, with encryption")
-		for _, s := range []side{c.own, c.issuer} {
-			if partlyPublic(s.exposure) {
+		for _, s := range []preflight.Side{c.own, c.issuer} {
+			if preflight.PartlyPublic(s.Exposure) {
 				c.notice(StagePlan, "%d of %s's nodes have no public address, and must be reachable at their node IPs",
-					s.exposure.PrivateNodes, s.info.Name)
+					s.Exposure.PrivateNodes, s.Info.Name)
 			}
 		}
 	default:
@@ -301,11 +309,11 @@ func (c *connect) planPath() {
 
 // nextPath returns the next path that has passed preflight. There is none after
 // transit, whose link would be gone before the response to Reroute has crossed it.
-func (c *connect) nextPath() (PathChoice, bool) {
-	for ; len(c.fallbacks) > 0 && !c.own.path.byTransit(); c.fallbacks = c.fallbacks[1:] {
+func (c *connect) nextPath() (records.PathChoice, bool) {
+	for ; len(c.fallbacks) > 0 && !c.own.Path.ByTransit(); c.fallbacks = c.fallbacks[1:] {
 		t := c.fallbacks[0]
 		<-t.done
-		if t.err == nil && t.path != c.own.path {
+		if t.err == nil && t.path != c.own.Path {
 			return t.path, true
 		}
 	}
@@ -323,7 +331,7 @@ func (c *connect) verifyAnyPath(ctx context.Context) error {
 		if !ok {
 			return err
 		}
-		c.notice(StageVerify, "the %s path does not carry all traffic: trying the %s path", c.own.path, next)
+		c.notice(StageVerify, "the %s path does not carry all traffic: trying the %s path", c.own.Path, next)
 		if failed := c.reroute(ctx, next); failed != nil {
 			return fmt.Errorf("%w; switching to the %s path failed too: %w", err, next, failed)
 		}
@@ -331,20 +339,20 @@ func (c *connect) verifyAnyPath(ctx context.Context) error {
 }
 
 // reroute changes the path in both records.
-func (c *connect) reroute(ctx context.Context, path PathChoice) error {
+func (c *connect) reroute(ctx context.Context, path records.PathChoice) error {
 	ctx, cancel := c.withTimeout(ctx, joinTimeout, rtt.Request)
 	defer cancel()
-	c.own.path = path
-	err := c.connector.client.call(ctx, c.peer, func(l *link) error {
-		_, err := NewPathsClient(l.GRPC).Reroute(ctx, &RerouteRequest{
-			Joiner: c.own.message(), LinkKey: c.linkKeyMessage(),
+	c.own.Path = path
+	err := c.connector.client.call(ctx, c.peer, func(l *rpc.Link) error {
+		_, err := rpc.NewPathsClient(l.GRPC).Reroute(ctx, &rpc.RerouteRequest{
+			Joiner: c.own.Message(), LinkKey: c.linkKeyMessage(),
 		})
 		return err
 	})
 	if err != nil {
 		return err
 	}
-	p, found, err := c.connector.records.get(ctx, c.peer.Name())
+	p, found, err := c.connector.records.Get(ctx, c.peer.Name())
 	if err == nil && (!found || p.Connection() != c.peer.Connection()) {
 		err = fmt.Errorf("peer %s was disconnected by another command", c.peer.Name())
 	}
@@ -357,8 +365,8 @@ func (c *connect) reroute(ctx context.Context, path PathChoice) error {
 	return err
 }
 
-func (c *connect) linkKeyMessage() *TransitKey {
-	if !c.own.path.byTransit() {
+func (c *connect) linkKeyMessage() *rpc.TransitKey {
+	if !c.own.Path.ByTransit() {
 		return nil
 	}
 	return transitKeyOf(c.linkKey)
@@ -372,11 +380,11 @@ const (
 
 // callPeer calls the cluster being joined. It retries while a transit link
 // comes up, because nodes start using the link at different times.
-func (c *connect) callPeer(ctx context.Context, send func(*link) error) error {
-	timeout := c.network.timeout(c.peer.Name(), linkTimeout, linkTrips)
+func (c *connect) callPeer(ctx context.Context, send func(*rpc.Link) error) error {
+	timeout := c.network.Timeout(c.peer.Name(), linkTimeout, linkTrips)
 	for began := time.Now(); ; {
 		reached := !c.peer.ByTransit()
-		err := c.connector.client.call(ctx, c.peer, func(l *link) error {
+		err := c.connector.client.call(ctx, c.peer, func(l *rpc.Link) error {
 			reached = true
 			return send(l)
 		})
@@ -387,7 +395,7 @@ func (c *connect) callPeer(ctx context.Context, send func(*link) error) error {
 }
 
 // describePath describes the path to a peer for the last line of a connect.
-func describePath(ctx context.Context, node nodeAccess, p Peer) string {
+func describePath(ctx context.Context, node nodeAccess, p records.Peer) string {
 	if !p.ByTransit() {
 		return string(p.Choice())
 	}
@@ -396,9 +404,9 @@ func describePath(ctx context.Context, node nodeAccess, p Peer) string {
 	}
 	// Without a report, the transport is left out.
 	switch r, _ := node.report(ctx, p.Name()); r.Transport {
-	case TransportUDP:
+	case records.TransportUDP:
 		return "transit over UDP"
-	case TransportTCP:
+	case records.TransportTCP:
 		return "transit over TLS"
 	}
 	return "transit"

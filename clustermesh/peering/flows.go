@@ -7,6 +7,8 @@ import (
 	"google.golang.org/grpc"
 
 	"causeway/clustermesh/internal/nodelink"
+	"causeway/clustermesh/peering/internal/rpc"
+	"causeway/clustermesh/peering/records"
 )
 
 // This file adapts nodelink's flow streams to the gRPC service Flows.
@@ -16,29 +18,29 @@ const MaxFlowItem = nodelink.MaxFlowItem
 
 // flowServer serves flows on admitted connections.
 type flowServer struct {
-	UnimplementedFlowsServer
+	rpc.UnimplementedFlowsServer
 	flows nodelink.FlowServer
 }
 
-func (f flowServer) Read(req *FlowRequest, stream grpc.ServerStreamingServer[FlowBatch]) error {
-	return asRefusal(f.flows.Serve(stream.Context(), req.GetJson(), func(batch [][]byte) error {
-		return stream.Send(&FlowBatch{Items: batch})
+func (f flowServer) Read(req *rpc.FlowRequest, stream grpc.ServerStreamingServer[rpc.FlowBatch]) error {
+	return rpc.AsRefusal(f.flows.Serve(stream.Context(), req.GetJson(), func(batch [][]byte) error {
+		return stream.Send(&rpc.FlowBatch{Items: batch})
 	}))
 }
 
 // flowRejecter reports to a client why its connection was not admitted.
 type flowRejecter struct {
-	UnimplementedFlowsServer
+	rpc.UnimplementedFlowsServer
 	flows nodelink.FlowServer
 }
 
-func (r flowRejecter) Read(_ *FlowRequest, stream grpc.ServerStreamingServer[FlowBatch]) error {
-	return asRefusal(r.flows.Reject(stream.Context()))
+func (r flowRejecter) Read(_ *rpc.FlowRequest, stream grpc.ServerStreamingServer[rpc.FlowBatch]) error {
+	return rpc.AsRefusal(r.flows.Reject(stream.Context()))
 }
 
 // openFlows is [nodelink.FlowClient.Open].
 func openFlows(ctx context.Context, conn *grpc.ClientConn, request []byte) (func() ([][]byte, error), error) {
-	stream, err := NewFlowsClient(conn).Read(ctx, &FlowRequest{Json: request})
+	stream, err := rpc.NewFlowsClient(conn).Read(ctx, &rpc.FlowRequest{Json: request})
 	if err != nil {
 		return nil, err
 	}
@@ -49,14 +51,14 @@ func openFlows(ctx context.Context, conn *grpc.ClientConn, request []byte) (func
 }
 
 // dialFlows connects to the node server of one of a peer's agents.
-func (c *peerClient) dialFlows(ctx context.Context, p Peer, options ...grpc.DialOption) (*nodelink.Conn, error) {
+func (c *peerClient) dialFlows(ctx context.Context, p records.Peer, options ...grpc.DialOption) (*nodelink.Conn, error) {
 	pin, err := pinOf(p)
 	if err != nil {
 		return nil, err
 	}
 	if end := pin.Cert.Leaf.NotAfter; c.Now().After(end) {
 		return nil, fmt.Errorf("this cluster's certificate for it expired at %s: reconnect with a new token",
-			formatTime(end))
+			records.FormatTime(end))
 	}
 	l, err := c.reachNodeOf(ctx, p, options...)
 	if err != nil {

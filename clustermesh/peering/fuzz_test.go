@@ -24,6 +24,16 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"causeway/clustermesh/peering/castore"
+	"causeway/clustermesh/peering/declaration"
+	"causeway/clustermesh/peering/internal/mergeplan"
+	"causeway/clustermesh/peering/internal/peeringtest"
+	"causeway/clustermesh/peering/internal/rpc"
+	"causeway/clustermesh/peering/peercheck"
+	"causeway/clustermesh/peering/peerstore"
+	"causeway/clustermesh/peering/preflight"
+	"causeway/clustermesh/peering/records"
+	"causeway/clustermesh/peering/tokens"
 	"causeway/identity/pki"
 	"causeway/internal/dev/testenv/fuzzdoc"
 	"causeway/internal/scope"
@@ -35,8 +45,8 @@ import (
 type handlers struct {
 	*cluster
 	server *server
-	secret []byte // of the valid token tokenID
-	peer   Peer   // connected
+	secret []byte       // of the valid token tokenID
+	peer   records.Peer // connected
 }
 
 const tokenID = "aaaaaaaaaaaaa"
@@ -50,16 +60,16 @@ func newHandlers(f *testing.F) *handlers {
 	c.endpoint = "192.0.2.1:7958"
 	c.StoreEndpoints = []string{"https://192.0.2.1:2379"}
 	c.Log = slog.New(slog.DiscardHandler)
-	c.Administer = func(context.Context, *pki.Authority) (Administrator, error) { return (*memoryAccess)(c), nil }
+	c.Administer = func(context.Context, *pki.Authority) (peerstore.Administrator, error) { return (*memoryAccess)(c), nil }
 	c.AnswerPolicy = func(_ context.Context, _ string, question []byte) ([]byte, error) { return question, nil }
-	c.network.dial = func(context.Context, string, string) (net.Conn, error) {
+	c.network.Dial = func(context.Context, string, string) (net.Conn, error) {
 		return nil, errors.New("there is no network")
 	}
 	c.key().ca = c.authority
-	must(f, StoreAuthority(f.Context(), store, c.authority))
-	h := &handlers{cluster: c, server: c.api, secret: make([]byte, secretSize)}
+	must(f, castore.Put(f.Context(), store, c.authority))
+	h := &handlers{cluster: c, server: c.api, secret: make([]byte, tokens.SecretSize)}
 	h.peer = samplePeer(f)
-	h.peer.Cluster = sampleInfo("north", 3)
+	h.peer.Cluster = peeringtest.Cluster("north", 3)
 	h.peer.User = "peer-north-aaaaaaaa"
 	return h
 }
@@ -67,7 +77,7 @@ func newHandlers(f *testing.F) *handlers {
 // reset restores the store to its initial state.
 func (h *handlers) reset() {
 	ctx := context.Background()
-	for _, prefix := range []string{tokensPrefix, PeersPrefix} {
+	for _, prefix := range []string{tokens.KeyPrefix, records.PeersPrefix} {
 		entries, err := h.Store.List(ctx, prefix)
 		must(h.t, err)
 		for _, e := range entries {
@@ -75,11 +85,11 @@ func (h *handlers) reset() {
 		}
 	}
 	sum := sha256.Sum256(h.secret)
-	record := TokenRecord{ID: tokenID, Expires: time.Now().Add(time.Hour), Secret: sum[:]}
-	must(h.t, h.Store.Put(ctx, tokenKey(tokenID), encodeTokenRecord(record)))
-	must(h.t, h.Store.Put(ctx, PeerKey("north"), EncodePeer(h.peer)))
+	record := tokens.Record{ID: tokenID, Expires: time.Now().Add(time.Hour), Secret: sum[:]}
+	must(h.t, h.Store.Put(ctx, tokens.Key(tokenID), tokens.EncodeRecord(record)))
+	must(h.t, h.Store.Put(ctx, records.PeerKey("north"), records.EncodePeer(h.peer)))
 	h.users = map[string]string{h.peer.User: kvstore.Prefix}
-	*h.tokens = tokenStore{Env: &h.Env} // This forgets the rejected tokens.
+	*h.tokens = tokens.Store{Env: &h.Env} // This forgets the rejected tokens.
 }
 
 // contents lists the entries and users of the store, to detect writes.
@@ -114,12 +124,12 @@ func (h *handlers) call(ctx context.Context, method int, request []byte) error {
 		}
 		return nil
 	}
-	methods := Peering_ServiceDesc.Methods
+	methods := rpc.Peering_ServiceDesc.Methods
 	if method < len(methods) {
 		_, err := methods[method].Handler(h.server, ctx, decode, nil)
 		return err
 	}
-	return Peering_ServiceDesc.Streams[0].Handler(h.server, &fakeStream{ctx: ctx, request: decode})
+	return rpc.Peering_ServiceDesc.Streams[0].Handler(h.server, &fakeStream{ctx: ctx, request: decode})
 }
 
 type fakeStream struct {
@@ -143,22 +153,22 @@ func (s *fakeStream) RecvMsg(m any) error {
 // write for an unauthorized client.
 func FuzzRequests(f *testing.F) {
 	h := newHandlers(f)
-	methods := len(Peering_ServiceDesc.Methods) + len(Peering_ServiceDesc.Streams)
+	methods := len(rpc.Peering_ServiceDesc.Methods) + len(rpc.Peering_ServiceDesc.Streams)
 	joiner := sampleSide("east", 1)
-	joiner.pem = mustGet[*pki.Authority](f)(pki.NewAuthority("east", time.Now())).CertPEM()
-	joiner.store = []string{"https://192.0.2.2:2379"}
-	joiner.endpoints = []string{"192.0.2.2:7958"}
-	joiner.peers = []knownPeer{sampleKnown("south", 4, Left)}
+	joiner.AuthorityPEM = mustGet[*pki.Authority](f)(pki.NewAuthority("east", time.Now())).CertPEM()
+	joiner.Store = []string{"https://192.0.2.2:2379"}
+	joiner.Endpoints = []string{"192.0.2.2:7958"}
+	joiner.Peers = []preflight.KnownPeer{sampleKnown("south", 4, records.Left)}
 	request, _, err := pki.NewRequest()
 	must(f, err)
 	for _, secret := range [][]byte{h.secret, make([]byte, 3)} {
-		token := &Credential{Id: tokenID, Secret: secret}
+		token := &rpc.Credential{Id: tokenID, Secret: secret}
 		for i := range methods {
 			for _, m := range []proto.Message{
-				&LookRequest{Token: token, Joiner: joiner.message(), Probe: true},
-				&JoinRequest{Token: token, Joiner: joiner.message(), Certificate: joiner.pem, Request: request},
-				&VerifyRequest{Wait: true, Timeout: 1}, &RenewRequest{Request: request}, &LeaveRequest{Undo: true},
-				&IntroduceRequest{To: "north"}, &InviteRequest{Cluster: "south"},
+				&rpc.LookRequest{Token: token, Joiner: joiner.Message(), Probe: true},
+				&rpc.JoinRequest{Token: token, Joiner: joiner.Message(), Certificate: joiner.AuthorityPEM, Request: request},
+				&rpc.VerifyRequest{Wait: true, Timeout: 1}, &rpc.RenewRequest{Request: request}, &rpc.LeaveRequest{Undo: true},
+				&rpc.IntroduceRequest{To: "north"}, &rpc.InviteRequest{Cluster: "south"},
 			} {
 				f.Add(i, i%3, mustGet[[]byte](f)(proto.Marshal(m)))
 			}
@@ -189,31 +199,31 @@ func FuzzRequests(f *testing.F) {
 // FuzzAnswers feeds bytes to the joiner's parsers for responses of an untrusted
 // issuer.
 func FuzzAnswers(f *testing.F) {
-	issuer := sampleSide("west", 2, sampleKnown("south", 4, Connected))
-	issuer.pem = mustGet[*pki.Authority](f)(pki.NewAuthority("west", time.Now())).CertPEM()
-	issuer.store = []string{"192.0.2.2:2379"}
-	issuer.endpoints = []string{"192.0.2.2:7958"}
-	f.Add(mustGet[[]byte](f)(proto.Marshal(&LookResponse{
-		Issuer: issuer.message(), Conflicts: []string{"x"},
-		Probes: []*CheckResult{checkMessage(Check{Name: CheckTCP, Outcome: OK})},
+	issuer := sampleSide("west", 2, sampleKnown("south", 4, records.Connected))
+	issuer.AuthorityPEM = mustGet[*pki.Authority](f)(pki.NewAuthority("west", time.Now())).CertPEM()
+	issuer.Store = []string{"192.0.2.2:2379"}
+	issuer.Endpoints = []string{"192.0.2.2:7958"}
+	f.Add(mustGet[[]byte](f)(proto.Marshal(&rpc.LookResponse{
+		Issuer: issuer.Message(), Conflicts: []string{"x"},
+		Probes: []*rpc.CheckResult{rpc.CheckMessage(peercheck.Check{Name: peercheck.CheckTCP, Outcome: peercheck.OK})},
 	})))
-	f.Add(mustGet[[]byte](f)(proto.Marshal(&JoinResponse{Certificate: issuer.pem, Keys: [][]byte{make([]byte, 32)}})))
+	f.Add(mustGet[[]byte](f)(proto.Marshal(&rpc.JoinResponse{Certificate: issuer.AuthorityPEM, Keys: [][]byte{make([]byte, 32)}})))
 	own := sampleSide("east", 1)
 	east := bareCluster(f, "east", 1)
 	local := mustGet[*localCluster](f)(east.role.describe(f.Context()))
 	f.Fuzz(func(t *testing.T, resp []byte) {
-		look := &LookResponse{}
-		join := &JoinResponse{}
-		c := east.connector.newConnect(local, Token{Cluster: "west"}, progress{report: func(Event) {}})
+		look := &rpc.LookResponse{}
+		join := &rpc.JoinResponse{}
+		c := east.connector.newConnect(local, tokens.Token{Cluster: "west"}, progress{report: func(Event) {}})
 		c.own = own
 		c.issuer = issuer
 		if proto.Unmarshal(resp, look) == nil {
-			if side, err := parseSide(look.GetIssuer()); err == nil {
-				conflicts(own, side)
-				conflicts(side, own)
-				c.token.Cluster = side.info.Name
-				c.token.Authority = side.authority
-				if _, err := c.readIssuer(look); err != nil && side.protocol == Protocol {
+			if side, err := preflight.ParseSide(look.GetIssuer()); err == nil {
+				preflight.Conflicts(own, side)
+				preflight.Conflicts(side, own)
+				c.token.Cluster = side.Info.Name
+				c.token.Authority = side.Authority
+				if _, err := c.readIssuer(look); err != nil && side.Protocol == preflight.Protocol {
 					t.Errorf("a side that can be read is refused: %v", err)
 				}
 			}
@@ -228,22 +238,22 @@ func FuzzAnswers(f *testing.F) {
 }
 
 func FuzzMember(f *testing.F) {
-	s := sampleSide("west", 2, sampleKnown("south", 4, Connected))
-	s.pem = mustGet[*pki.Authority](f)(pki.NewAuthority("west", time.Now())).CertPEM()
-	s.store = []string{"192.0.2.2:2379"}
-	s.endpoints = []string{"192.0.2.2:7958"}
-	for _, side := range []*Side{s.message(), nil} {
-		f.Add(mustGet[[]byte](f)(proto.Marshal(&Member{
-			Name: "west", Authority: s.authority[:], Unreachable: "timeout", Conflicts: []string{"x"}, Side: side,
+	s := sampleSide("west", 2, sampleKnown("south", 4, records.Connected))
+	s.AuthorityPEM = mustGet[*pki.Authority](f)(pki.NewAuthority("west", time.Now())).CertPEM()
+	s.Store = []string{"192.0.2.2:2379"}
+	s.Endpoints = []string{"192.0.2.2:7958"}
+	for _, side := range []*rpc.Side{s.Message(), nil} {
+		f.Add(mustGet[[]byte](f)(proto.Marshal(&rpc.Member{
+			Name: "west", Authority: s.Authority[:], Unreachable: "timeout", Conflicts: []string{"x"}, Side: side,
 		})))
 	}
 	f.Fuzz(func(t *testing.T, data []byte) {
-		var sent Member
+		var sent rpc.Member
 		if proto.Unmarshal(data, &sent) != nil {
 			return
 		}
-		m, _ := parseMember(&sent)
-		if shown := m.name + m.unreachable + strings.Join(m.conflicts, ""); strings.ContainsAny(shown, "\x00\x1b\r") {
+		m, _ := mergeplan.ParseMember(&sent)
+		if shown := m.Name + m.Unreachable + strings.Join(m.Conflicts, ""); strings.ContainsAny(shown, "\x00\x1b\r") {
 			t.Errorf("%q would reach a terminal", shown)
 		}
 	})
@@ -255,28 +265,28 @@ func FuzzDeclaration(f *testing.F) {
 		`{"Peer":"west","Endpoints":["192.0.2.1","2001:db8::1","west.test:7958"],"TransitEndpoints":["[2001:db8::2]"]}`,
 		`{"Peer":"west","Via":"hub","Labels":{"area":"eu"},"Scope":{"export":["shop"],"import":{"except":["a"]}}}`,
 	}, func(t *testing.T, spec []byte) {
-		d := Declaration{Secret: bytes.Repeat([]byte("01234567"), MinSecretSize)}
+		d := declaration.Declaration{Secret: bytes.Repeat([]byte("01234567"), declaration.MinSecretSize)}
 		if json.Unmarshal(spec, &d) != nil || d.Check("east") != nil {
 			return
 		}
-		for _, endpoint := range slices.Concat(d.endpoints(), d.transit()) {
+		for _, endpoint := range slices.Concat(d.APIAddresses(), d.TransitAddresses()) {
 			if host, port, _ := net.SplitHostPort(endpoint); host == "" || port == "" {
 				t.Errorf("accepted the endpoint %q", endpoint)
 			}
 		}
 		var stored scope.Scope
-		if err := json.Unmarshal(encode(d.Scope), &stored); err != nil || stored != d.Scope {
+		if err := json.Unmarshal(records.Encode(d.Scope), &stored); err != nil || stored != d.Scope {
 			t.Errorf("the scope %s became %s, %v", d.Scope, stored, err)
 		}
 	})
 }
 
 func FuzzReport(f *testing.F) {
-	for _, r := range []*ReportResponse{{Node: "n1", Mtu: 1400, Problems: []string{"x"}}, {At: 1 << 60}, {Loss: math.NaN()}} {
+	for _, r := range []*rpc.ReportResponse{{Node: "n1", Mtu: 1400, Problems: []string{"x"}}, {At: 1 << 60}, {Loss: math.NaN()}} {
 		f.Add(mustGet[[]byte](f)(proto.Marshal(r)))
 	}
 	f.Fuzz(func(t *testing.T, data []byte) {
-		var sent ReportResponse
+		var sent rpc.ReportResponse
 		if proto.Unmarshal(data, &sent) != nil {
 			return
 		}

@@ -25,6 +25,13 @@ import (
 
 	"causeway/clustermesh/gossip"
 	"causeway/clustermesh/internal/nodelink"
+	"causeway/clustermesh/peering/castore"
+	"causeway/clustermesh/peering/internal/peeringtest"
+	"causeway/clustermesh/peering/internal/rpc"
+	"causeway/clustermesh/peering/peercheck"
+	"causeway/clustermesh/peering/peerstore"
+	"causeway/clustermesh/peering/records"
+	"causeway/clustermesh/peering/tokens"
 	"causeway/identity"
 	"causeway/identity/pki"
 	"causeway/internal/dev/testenv"
@@ -52,7 +59,7 @@ func serverMain(dir string) int {
 		CAFile:   filepath.Join(dir, "ca.crt"), CertFile: filepath.Join(dir, "server.crt"),
 		KeyFile: filepath.Join(dir, "server.key"),
 		Ready:   func(net.Addr) { fmt.Println("ready") },
-		Filter:  ReadFilter{}, Limited: func(user string) bool { _, peer := pki.ClusterOf(user); return peer },
+		Filter:  peerstore.ReadFilter{}, Limited: func(user string) bool { _, peer := pki.ClusterOf(user); return peer },
 	}
 	if err := etcd.Serve(ctx, cfg); err != nil {
 		fmt.Println(err)
@@ -116,7 +123,7 @@ type cluster struct {
 
 	mu      sync.Mutex
 	keys    [][]byte
-	verify  func(ctx context.Context, p Peer) error
+	verify  func(ctx context.Context, p records.Peer) error
 	users   map[string]string // readable prefix by user, for an in-memory store
 	ringAt  uint64            // version of keys; 0 until the nodes agree on them
 	noAdmin error
@@ -132,7 +139,7 @@ func newCluster(t testing.TB, name string, id identity.ClusterID, change ...func
 	memory := etcd.NewMemory()
 	t.Cleanup(func() { memory.Close() })
 	c.Store = memory
-	c.Administer = func(context.Context, *pki.Authority) (Administrator, error) {
+	c.Administer = func(context.Context, *pki.Authority) (peerstore.Administrator, error) {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		return (*memoryAccess)(c), c.noAdmin
@@ -153,7 +160,7 @@ func newEtcdCluster(t testing.TB, name string, id identity.ClusterID) *cluster {
 	address := port.Reserve(t)
 	startEtcd(t, dir, address)
 	c.StoreEndpoints = []string{"https://" + address}
-	c.Administer = func(ctx context.Context, authority *pki.Authority) (Administrator, error) {
+	c.Administer = func(ctx context.Context, authority *pki.Authority) (peerstore.Administrator, error) {
 		return c.root(ctx, authority)
 	}
 	access := mustGet[*etcd.Access](t)(c.root(t.Context(), c.authority))
@@ -190,7 +197,7 @@ func (c *cluster) dial(authority *pki.Authority, pair pki.Pair) kvstore.Store {
 
 func bareCluster(t testing.TB, name string, id identity.ClusterID) *cluster {
 	c := &cluster{t: t, clock: &clock{}, users: map[string]string{}, keys: [][]byte{gossip.NewKey()}, ringAt: 1}
-	info := sampleInfo(name, id)
+	info := peeringtest.Cluster(name, id)
 	c.Service = New(Config{
 		Self: identity.NodeName{Cluster: name, Node: "node1"}, Mesh: "causeway",
 		Cluster:   func() identity.ClusterInfo { return info },
@@ -206,8 +213,8 @@ func bareCluster(t testing.TB, name string, id identity.ClusterID) *cluster {
 			c.keys = keys
 			return nil
 		},
-		Verify: func(ctx context.Context, p Peer, wait bool, report func(Check)) error {
-			report(Check{Name: CheckPods, From: name, To: p.Name(), Outcome: OK})
+		Verify: func(ctx context.Context, p records.Peer, wait bool, report func(peercheck.Check)) error {
+			report(peercheck.Check{Name: peercheck.CheckPods, From: name, To: p.Name(), Outcome: peercheck.OK})
 			c.mu.Lock()
 			verify := c.verify
 			c.mu.Unlock()
@@ -250,7 +257,7 @@ func (c *cluster) logged() string {
 
 // start serves the API on a new port until the test ends or stop is called.
 func (c *cluster) start() {
-	must(c.t, StoreAuthority(c.t.Context(), c.Store, c.authority))
+	must(c.t, castore.Put(c.t.Context(), c.Store, c.authority))
 	listener := mustGet[net.Listener](c.t)(net.Listen("tcp", reservePort(c.t)))
 	c.endpoint = listener.Addr().String()
 	c.serveOn(listener)
@@ -280,7 +287,7 @@ func (c *cluster) key() *caKey {
 }
 
 // newConnect returns a connect that has not started, and whose events are dropped.
-func (c *cluster) newConnect(token Token) *connect {
+func (c *cluster) newConnect(token tokens.Token) *connect {
 	local := mustGet[*localCluster](c.t)(c.role.describe(c.t.Context()))
 	return c.connector.newConnect(local, token, progress{func(Event) {}, time.Now()})
 }
@@ -290,21 +297,21 @@ func (c *cluster) restart() {
 	c.serveOn(mustGet[net.Listener](c.t)(net.Listen("tcp", c.endpoint)))
 }
 
-func (c *cluster) setVerify(verify func(context.Context, Peer) error) {
+func (c *cluster) setVerify(verify func(context.Context, records.Peer) error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.verify = verify
 }
 
-func (c *cluster) token(o TokenOptions) string {
+func (c *cluster) token(o tokens.Options) string {
 	c.t.Helper()
-	return mustGet[Token](c.t)(c.CreateToken(c.t.Context(), o)).String()
+	return mustGet[tokens.Token](c.t)(c.CreateToken(c.t.Context(), o)).String()
 }
 
 // peer returns a peer's record, which must exist.
-func (c *cluster) peer(name string) Peer {
+func (c *cluster) peer(name string) records.Peer {
 	c.t.Helper()
-	p, found, err := c.records.get(c.t.Context(), name)
+	p, found, err := c.records.Get(c.t.Context(), name)
 	if err != nil || !found {
 		c.t.Fatalf("%s has no record of %s: %v", c.Self.Cluster, name, err)
 	}
@@ -312,9 +319,9 @@ func (c *cluster) peer(name string) Peer {
 }
 
 // state returns a peer's state, or "" if there is no record.
-func (c *cluster) state(name string) State {
+func (c *cluster) state(name string) records.State {
 	c.t.Helper()
-	p, _, err := c.records.get(c.t.Context(), name)
+	p, _, err := c.records.Get(c.t.Context(), name)
 	must(c.t, err)
 	return p.State
 }
@@ -364,7 +371,7 @@ func (c *cluster) connect(token string, o ConnectOptions) (*events, error) {
 
 func (c *cluster) mustConnect(to *cluster) {
 	c.t.Helper()
-	if e, err := c.connect(to.token(TokenOptions{}), ConnectOptions{}); err != nil {
+	if e, err := c.connect(to.token(tokens.Options{}), ConnectOptions{}); err != nil {
 		c.t.Fatalf("connect %s with %s: %v\n%s", c.Self.Cluster, to.Self.Cluster, err, e)
 	}
 }
@@ -452,13 +459,13 @@ func mustCert(t testing.TB, text string) *x509.Certificate {
 }
 
 // callAs calls a cluster with a certificate that its CA has issued for user.
-func (c *cluster) callAs(t testing.TB, to *cluster, user string, ask func(*link) error) error {
+func (c *cluster) callAs(t testing.TB, to *cluster, user string, ask func(*rpc.Link) error) error {
 	t.Helper()
 	pair := mustGet[pki.Pair](t)(to.authority.Issue(pki.Request{User: user}, time.Now()))
 	cert := mustGet[tls.Certificate](t)(pair.TLS())
 	pin := nodelink.Pin{Cluster: to.Self.Cluster, CA: to.authority.Fingerprint(), Cert: &cert}
-	l, err := c.network.reach(t.Context(), c.network.dialTCP, pin, []string{to.endpoint})
+	l, err := c.network.Reach(t.Context(), c.network.DialTCP, pin, []string{to.endpoint})
 	must(t, err)
 	defer l.Close()
-	return fromPeer(to.Self.Cluster, ask(l))
+	return rpc.FromPeer(to.Self.Cluster, ask(l))
 }

@@ -16,6 +16,11 @@ import (
 	"google.golang.org/grpc"
 
 	"causeway/clustermesh/internal/nodelink"
+	"causeway/clustermesh/peering/declaration"
+	"causeway/clustermesh/peering/internal/rpc"
+	"causeway/clustermesh/peering/peerstore"
+	"causeway/clustermesh/peering/records"
+	"causeway/clustermesh/peering/tokens"
 	"causeway/identity"
 	"causeway/identity/pki"
 	"causeway/internal/ports"
@@ -38,7 +43,7 @@ type HolderConfig struct {
 	Etcd []string
 	Dial func(ctx context.Context, address string) (net.Conn, error)
 	// Administer is as in [Config].
-	Administer func(ctx context.Context, authority *pki.Authority) (Administrator, error)
+	Administer func(ctx context.Context, authority *pki.Authority) (peerstore.Administrator, error)
 	// NodeCredentials is true if the agents have no CA key, or are giving it up.
 	// Otherwise they serve peers themselves, and the holder only runs operations.
 	NodeCredentials bool
@@ -55,7 +60,7 @@ type HolderConfig struct {
 type Holder struct {
 	*Service
 	// Declarations, if not nil, lets declared peers pair. Set it before Run.
-	Declarations Declarations
+	Declarations declaration.Declarations
 
 	cfg       HolderConfig
 	agents    *agentClient
@@ -66,7 +71,7 @@ type Holder struct {
 	wake chan struct{}
 
 	mu    sync.Mutex
-	peers []Peer
+	peers []records.Peer
 }
 
 // NewHolder returns a Holder. Call Run to start it.
@@ -97,15 +102,15 @@ type holderRole struct {
 	*recordMaintainer
 	// restricted is true if the agents have no CA key.
 	restricted bool
-	pairing    PairingServer
-	fleet      FleetServer
+	pairing    rpc.PairingServer
+	fleet      rpc.FleetServer
 }
 
 // run serves the connections that agents pass through.
 func (r *holderRole) run(ctx context.Context, s *Service, forwarded net.Listener) error {
 	port := newPort(s, func(g grpc.ServiceRegistrar) {
 		s.api.services(r.pairing)(g)
-		RegisterFleetServer(g, r.fleet)
+		rpc.RegisterFleetServer(g, r.fleet)
 	}, noServices)
 	tasks, ctx := errgroup.WithContext(ctx)
 	tasks.Go(func() error { return s.renewer.run(ctx) })
@@ -116,7 +121,7 @@ func (r *holderRole) run(ctx context.Context, s *Service, forwarded net.Listener
 	return tasks.Wait()
 }
 
-func (r *holderRole) seal(p *Peer) {
+func (r *holderRole) seal(p *records.Peer) {
 	if r.restricted {
 		p.Seal = sealOf(r.ca, *p)
 	}
@@ -133,7 +138,7 @@ func (h *Holder) Run(ctx context.Context, listener net.Listener, address string)
 	}
 	forwarded := nodelink.NewQueue(listener.Addr())
 	tasks.Go(func() error { return h.Service.Run(ctx, forwarded) })
-	local := func(g grpc.ServiceRegistrar) { RegisterLocalServer(g, h.holderMethods()) }
+	local := func(g grpc.ServiceRegistrar) { rpc.RegisterLocalServer(g, h.holderMethods()) }
 	tasks.Go(func() error { return nodelink.ServeHolder(ctx, listener, h.auth, local, forwarded) })
 	tasks.Go(func() error { return h.announce(ctx, address) })
 	tasks.Go(func() error { return h.watchPeers(ctx) })
@@ -183,8 +188,8 @@ func (h *Holder) watchPeers(ctx context.Context) error {
 func (h *Holder) follows(cluster, user string) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return slices.ContainsFunc(h.peers, func(p Peer) bool {
-		return p.Name() == cluster && p.User == user && p.State != Left
+	return slices.ContainsFunc(h.peers, func(p records.Peer) bool {
+		return p.Name() == cluster && p.User == user && p.State != records.Left
 	})
 }
 
@@ -194,7 +199,7 @@ const renumberTimeout = 30 * time.Second
 // Connect is [Service.Connect]. If the cluster must change its ID, it waits for
 // the agents and continues, so it never returns ErrRenumbered.
 func (h *Holder) Connect(ctx context.Context, token string, o ConnectOptions, report func(Event)) error {
-	t, err := ParseToken(token)
+	t, err := tokens.Parse(token)
 	if err != nil {
 		return err
 	}

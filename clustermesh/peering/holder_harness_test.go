@@ -10,6 +10,9 @@ import (
 	"testing"
 	"time"
 
+	"causeway/clustermesh/peering/castore"
+	"causeway/clustermesh/peering/gossipkeys"
+	"causeway/clustermesh/peering/records"
 	"causeway/identity"
 	"causeway/internal/dev/testenv"
 	"causeway/internal/version"
@@ -37,7 +40,7 @@ func newHolderCluster(t *testing.T, name string, id identity.ClusterID) *holderC
 // migrate replaces a cluster's agent with a CA holder and an agent without the CA key.
 func migrate(c *cluster, prepare ...func(*Service)) *holderCluster {
 	c.stop()
-	must(c.t, c.Store.Delete(c.t.Context(), AuthorityKey))
+	must(c.t, c.Store.Delete(c.t.Context(), castore.Key))
 	c.storeRing()
 	g := &holderCluster{cluster: c, agentConfig: c.Config, prepare: prepare}
 	g.agent = g.addNode("node1", c.endpoint)
@@ -46,7 +49,7 @@ func migrate(c *cluster, prepare ...func(*Service)) *holderCluster {
 }
 
 func (c *cluster) storeRing() {
-	must(c.t, c.Store.Put(c.t.Context(), RingKey, encode(StoredRing(c.Ring()))))
+	must(c.t, c.Store.Put(c.t.Context(), gossipkeys.RingKey, records.Encode(gossipkeys.StoredRing(c.Ring()))))
 }
 
 func (c *cluster) storedKeys() [][]byte {
@@ -79,8 +82,8 @@ func (g *holderCluster) startHolder() {
 	})
 	h.rekeyPause = time.Millisecond
 	// A node entry cannot have a loopback address.
-	dial := h.network.dial
-	h.network.dial = func(ctx context.Context, network, address string) (net.Conn, error) {
+	dial := h.network.Dial
+	h.network.Dial = func(ctx context.Context, network, address string) (net.Conn, error) {
 		return dial(ctx, network, strings.Replace(address, "192.0.2.1:", "127.0.0.1:", 1))
 	}
 	for _, prepare := range g.prepare {
@@ -114,12 +117,12 @@ func (g *holderCluster) addNode(name, address string) *Service {
 		Incarnation: 1, Sequence: 1,
 	})))
 	cfg.Follows = func(cluster, user string) bool {
-		entry, err := cfg.Store.Get(context.Background(), PeerKey(cluster))
-		p, _ := DecodePeer(entry.Key, entry.Value)
+		entry, err := cfg.Store.Get(context.Background(), records.PeerKey(cluster))
+		p, _ := records.DecodePeer(entry.Key, entry.Value)
 		return err == nil && p.User == user
 	}
 	if cfg.Applied == nil {
-		cfg.Applied = func(cluster string) Applied { return appliedAtOnce(cfg.Store, cluster) }
+		cfg.Applied = func(cluster string) records.Applied { return appliedAtOnce(cfg.Store, cluster) }
 	}
 	cfg.AnswerFlows = func(_ context.Context, peer string, _ []byte, send func([]byte) error) error {
 		return send([]byte(name + " for " + peer))
@@ -130,7 +133,7 @@ func (g *holderCluster) addNode(name, address string) *Service {
 		Credentials: mustGet[*NodeCredentials](t)(NewNodeCredentials(name, private, g.authority.Cert)),
 	}
 	agent := New(cfg)
-	must(t, agent.Decisions.memory.load(nil))
+	must(t, agent.Decisions.memory.Load(nil))
 	for _, prepare := range g.prepare {
 		prepare(agent)
 	}
@@ -139,11 +142,11 @@ func (g *holderCluster) addNode(name, address string) *Service {
 }
 
 // appliedAtOnce is the Config.Applied of a node that never lags behind etcd.
-func appliedAtOnce(store kvstore.Store, cluster string) Applied {
-	entry, _ := store.Get(context.Background(), PeerKey(cluster))
-	p, err := DecodePeer(entry.Key, entry.Value)
+func appliedAtOnce(store kvstore.Store, cluster string) records.Applied {
+	entry, _ := store.Get(context.Background(), records.PeerKey(cluster))
+	p, err := records.DecodePeer(entry.Key, entry.Value)
 	if err != nil {
-		return Applied{}
+		return records.Applied{}
 	}
 	applied := p.Applied()
 	applied.RealIPs = &p.RealIPs

@@ -14,6 +14,10 @@ import (
 	"time"
 
 	"causeway/clustermesh/internal/nodelink"
+	"causeway/clustermesh/peering/castore"
+	"causeway/clustermesh/peering/internal/rpc"
+	"causeway/clustermesh/peering/records"
+	"causeway/clustermesh/peering/tokens"
 	"causeway/identity"
 	"causeway/identity/pki"
 	"causeway/internal/dev/testenv"
@@ -29,7 +33,7 @@ func TestHoldersConnectWithEachKindOfCluster(t *testing.T) {
 		{east.cluster, west}, {west, east.cluster}, {north.cluster, east.cluster}, {east.cluster, north.cluster},
 	} {
 		p := pair[0].peer(pair[1].Self.Cluster)
-		if p.State != Connected || p.Restricted != (pair[1] != west) || (p.Access == AccessRead) != (pair[0] != west) {
+		if p.State != records.Connected || p.Restricted != (pair[1] != west) || (p.Access == records.AccessRead) != (pair[0] != west) {
 			t.Errorf("%s has %s as %s, restricted: %t, access: %q",
 				pair[0].Self.Cluster, p.Name(), p.State, p.Restricted, p.Access)
 		}
@@ -44,25 +48,25 @@ func TestHoldersConnectWithEachKindOfCluster(t *testing.T) {
 	}
 	east.disconnector.notifyTimeout = time.Minute
 	if done := mustGet[Disconnected](t)(east.Disconnect(t.Context(), "north", false)); !done.Told ||
-		north.state("east") != Left {
+		north.state("east") != records.Left {
 		t.Errorf("disconnect: %+v, and north has east as %q", done, north.state("east"))
 	}
 }
 
 // changes are the calls with which a node could admit a cluster, or keep or end access.
-func changes(ctx context.Context) map[string]func(*link) error {
+func changes(ctx context.Context) map[string]func(*rpc.Link) error {
 	request, _, _ := pki.NewRequest()
 	only := func(_ any, err error) error { return err }
-	return map[string]func(*link) error{
-		"Invite":    func(l *link) error { return only(l.Invite(ctx, &InviteRequest{Cluster: "south"})) },
-		"Introduce": func(l *link) error { return only(l.Introduce(ctx, &IntroduceRequest{To: "south"})) },
-		"Renew":     func(l *link) error { return only(l.Renew(ctx, &RenewRequest{Request: request})) },
-		"Confirm":   func(l *link) error { return only(l.Confirm(ctx, &ConfirmRequest{})) },
-		"Leave":     func(l *link) error { return only(l.Leave(ctx, &LeaveRequest{})) },
-		"Restrict": func(l *link) error {
-			return only(NewControlClient(l.GRPC).Restrict(ctx, &RestrictRequest{Request: request}))
+	return map[string]func(*rpc.Link) error{
+		"Invite":    func(l *rpc.Link) error { return only(l.Invite(ctx, &rpc.InviteRequest{Cluster: "south"})) },
+		"Introduce": func(l *rpc.Link) error { return only(l.Introduce(ctx, &rpc.IntroduceRequest{To: "south"})) },
+		"Renew":     func(l *rpc.Link) error { return only(l.Renew(ctx, &rpc.RenewRequest{Request: request})) },
+		"Confirm":   func(l *rpc.Link) error { return only(l.Confirm(ctx, &rpc.ConfirmRequest{})) },
+		"Leave":     func(l *rpc.Link) error { return only(l.Leave(ctx, &rpc.LeaveRequest{})) },
+		"Restrict": func(l *rpc.Link) error {
+			return only(rpc.NewControlClient(l.GRPC).Restrict(ctx, &rpc.RestrictRequest{Request: request}))
 		},
-		"Keyring": func(l *link) error { return only(NewControlClient(l.GRPC).Keyring(ctx, &KeyringRequest{})) },
+		"Keyring": func(l *rpc.Link) error { return only(rpc.NewControlClient(l.GRPC).Keyring(ctx, &rpc.KeyringRequest{})) },
 	}
 }
 
@@ -72,7 +76,7 @@ func TestNodeCanOnlyRead(t *testing.T) {
 	east.mustConnect(west)
 	record := east.peer("west")
 	ctx := t.Context()
-	if _, err := east.agent.CreateToken(ctx, TokenOptions{}); !errors.Is(err, ErrNoCAKey) {
+	if _, err := east.agent.CreateToken(ctx, tokens.Options{}); !errors.Is(err, castore.ErrNoCAKey) {
 		t.Errorf("a node's CreateToken: %v", err)
 	}
 	mustGet[Report](t)(east.agent.Ask(ctx, record))
@@ -92,7 +96,7 @@ func TestNodeCanOnlyRead(t *testing.T) {
 	for _, prover := range []*tls.Certificate{nil, &own, &stolen} {
 		pin := mustGet[nodelink.Pin](t)(pinOf(record))
 		pin.ProofCert = prover
-		l := mustGet[*link](t)(east.agent.network.reach(ctx, east.agent.network.dialTCP, pin, record.Endpoints))
+		l := mustGet[*rpc.Link](t)(east.agent.network.Reach(ctx, east.agent.network.DialTCP, pin, record.Endpoints))
 		for name, call := range changes(ctx) {
 			if err := call(l); err == nil || !strings.Contains(err.Error(), "needs the CA key of cluster east") {
 				t.Errorf("%s by a node: %v", name, err)
@@ -106,9 +110,9 @@ func TestOnlyTheHolderCallsAgents(t *testing.T) {
 	east := newHolderCluster(t, "east", 1)
 	second := east.addNode("node2", "127.0.0.1:0")
 	own := mustGet[nodelink.Pin](t)(second.auth.PinOwnNodes())
-	l := mustGet[*link](t)(second.network.reach(t.Context(), second.network.dialTCP, own, []string{east.endpoint}))
+	l := mustGet[*rpc.Link](t)(second.network.Reach(t.Context(), second.network.DialTCP, own, []string{east.endpoint}))
 	defer l.Close()
-	wantError(t, callLocal(t.Context(), l.Conn, methodDescribe, nil, nil), "only for the cluster's CA holder")
+	wantError(t, rpc.CallLocal(t.Context(), l.Conn, methodDescribe, nil, nil), "only for the cluster's CA holder")
 }
 
 func TestRevokedNodeIsRejectedInBothClusters(t *testing.T) {
@@ -145,7 +149,7 @@ func TestReportsDoNotNeedTheHolder(t *testing.T) {
 	east.mustConnect(west.cluster)
 	east.stopHolder()
 	if r := mustGet[Report](t)(west.agent.Ask(t.Context(), west.peer("east"))); r.Node.Node != "node1" ||
-		r.State != Connected {
+		r.State != records.Connected {
 		t.Errorf("got %+v", r)
 	}
 	testenv.Eventually(t, "status reports the holder", func() bool {
@@ -161,11 +165,11 @@ func TestHolderSeesTheClientsAddress(t *testing.T) {
 	east := newHolderCluster(t, "east", 1)
 	west := newCluster(t, "west", 2)
 	north := newCluster(t, "north", 3)
-	west.network.dial = (&net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, 2)}}).DialContext
-	wrong := mustGet[Token](t)(east.CreateToken(t.Context(), TokenOptions{}))
+	west.network.Dial = (&net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, 2)}}).DialContext
+	wrong := mustGet[tokens.Token](t)(east.CreateToken(t.Context(), tokens.Options{}))
 	wrong.Secret[0]++
 	var err error
-	for range maxFailures + 1 {
+	for range tokens.MaxFailures + 1 {
 		_, err = west.connect(wrong.String(), ConnectOptions{})
 	}
 	wantError(t, err, "too many rejected tokens")
@@ -178,7 +182,7 @@ func TestCutOff(t *testing.T) {
 	west := newCluster(t, "west", 2)
 	south := newHolderCluster(t, "south", 3)
 	west.mustConnect(east.cluster)
-	mustGet[*events](t)(south.connect(west.token(TokenOptions{Isolated: true}), ConnectOptions{}))
+	mustGet[*events](t)(south.connect(west.token(tokens.Options{Isolated: true}), ConnectOptions{}))
 	west.storeRing()
 	stolen := east.peer("west")
 	before := west.peer("east")
@@ -204,7 +208,7 @@ func TestCutOff(t *testing.T) {
 	}
 
 	// A backup from before has the replaced user.
-	must(t, east.Store.Put(t.Context(), PeerKey("west"), EncodePeer(stolen)))
+	must(t, east.Store.Put(t.Context(), records.PeerKey("west"), records.EncodePeer(stolen)))
 	testenv.Eventually(t, "the holder gets a working user", func() bool {
 		_, err := east.agent.Ask(t.Context(), east.peer("west"))
 		return err == nil
@@ -218,7 +222,7 @@ func TestCutOffIsRetriedUntilThePeerCanTakePart(t *testing.T) {
 	west.storeRing()
 	west.stop()
 	// Stored records may say that the peer could not restrict the certificate.
-	must(t, shared.records.update(t.Context(), shared.peer("west"), func(p *Peer) { p.Access = "full" }))
+	must(t, shared.records.Update(t.Context(), shared.peer("west"), func(p *records.Peer) { p.Access = "full" }))
 	east := migrate(shared)
 	stolen := east.peer("west")
 	oldKeys := east.storedKeys()
@@ -238,7 +242,7 @@ func TestCutOffIsRetriedUntilThePeerCanTakePart(t *testing.T) {
 	testenv.Eventually(t, "the work is finished", func() bool {
 		return len(east.agent.Problems()) == 0 && east.peer("west").Exposed.IsZero()
 	})
-	if p := east.peer("west"); p.Access != AccessRead || slices.Contains(west.readers(), stolen.OwnUser()) ||
+	if p := east.peer("west"); p.Access != records.AccessRead || slices.Contains(west.readers(), stolen.OwnUser()) ||
 		!west.peer("east").Restricted {
 		t.Errorf("access %q; west's users: %v", p.Access, west.readers())
 	}
@@ -250,7 +254,7 @@ func TestMigrationKeepsTheUser(t *testing.T) {
 	shared.mustConnect(west)
 	users := west.readers()
 	east := migrate(shared)
-	testenv.Eventually(t, "the connection is converted", func() bool { return east.peer("west").Access == AccessRead })
+	testenv.Eventually(t, "the connection is converted", func() bool { return east.peer("west").Access == records.AccessRead })
 	if !west.peer("east").Restricted || !slices.Equal(west.readers(), users) {
 		t.Errorf("restricted: %t; users %v, before %v", west.peer("east").Restricted, west.readers(), users)
 	}
@@ -264,11 +268,11 @@ func TestNodeCannotRestoreAForgedRecord(t *testing.T) {
 	genuine := east.peer("west")
 	forged := genuine
 	forged.Authority = string(mustGet[*pki.Authority](t)(pki.NewAuthority("west", time.Now())).CertPEM())
-	restored := func(p Peer) bool {
-		must(t, east.agent.Restore(ctx, []Peer{p}))
+	restored := func(p records.Peer) bool {
+		must(t, east.agent.Restore(ctx, []records.Peer{p}))
 		return east.state("west") != ""
 	}
-	must(t, east.Store.Delete(ctx, PeerKey("west")))
+	must(t, east.Store.Delete(ctx, records.PeerKey("west")))
 	if restored(genuine) {
 		t.Fatal("a node brought back a peer that was removed")
 	}
@@ -279,7 +283,7 @@ func TestNodeCannotRestoreAForgedRecord(t *testing.T) {
 		t.Fatal("a node admitted another CA")
 	}
 	joining := genuine
-	joining.State = Joining
+	joining.State = records.Joining
 	joining.Seal = sealOf(east.authority, joining)
 	if restored(joining) {
 		t.Fatal("a node brought back a join that was never confirmed")
@@ -297,7 +301,7 @@ func TestNodeCannotRestoreAForgedRecord(t *testing.T) {
 func TestNodeCannotPoseAsEtcd(t *testing.T) {
 	east := newHolderCluster(t, "east", 1)
 	pair := mustGet[pki.Pair](t)(east.authority.Issue(pki.Request{
-		User: nodeServerUser, Server: true, Hosts: []string{"127.0.0.2"},
+		User: records.NodeServerUser, Server: true, Hosts: []string{"127.0.0.2"},
 	}, time.Now()))
 	listener := mustGet[net.Listener](t)(tls.Listen("tcp", "127.0.0.2:0", &tls.Config{
 		Certificates: []tls.Certificate{mustGet[tls.Certificate](t)(pair.TLS())},

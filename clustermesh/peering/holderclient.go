@@ -15,6 +15,11 @@ import (
 
 	"causeway/clustermesh/gossip"
 	"causeway/clustermesh/internal/nodelink"
+	"causeway/clustermesh/peering/internal/peernet"
+	"causeway/clustermesh/peering/internal/rpc"
+	"causeway/clustermesh/peering/peerstore"
+	"causeway/clustermesh/peering/records"
+	"causeway/clustermesh/peering/tokens"
 	"causeway/identity"
 	"causeway/kvstore"
 	"causeway/kvstore/etcd"
@@ -22,13 +27,9 @@ import (
 
 // This file has the agent's side of the CA holders: discovery and calls.
 
-// HoldersPrefix contains the data that CA holders publish for agents. Nodes may
-// only read it.
-const HoldersPrefix = kvstore.PrivatePrefix + "holders/"
-
 const (
 	// replicasPrefix has a leased key for each running holder, with its host:port.
-	replicasPrefix = HoldersPrefix + "replicas/"
+	replicasPrefix = records.HoldersPrefix + "replicas/"
 )
 
 // holderDirectory is an agent's copy of HoldersPrefix.
@@ -43,13 +44,13 @@ type holderDirectory struct {
 	listed   bool
 	replicas map[string]string
 	rotation *rotation
-	guests   map[string]Guest // by key
+	guests   map[string]tokens.Guest // by key
 	// transit holds the addresses written by PublishTransit.
 	transit []string
 }
 
 func (h *holderDirectory) watch(ctx context.Context) error {
-	for batch := range h.Store.Watch(ctx, HoldersPrefix) {
+	for batch := range h.Store.Watch(ctx, records.HoldersPrefix) {
 		h.applySealSecret(batch)
 		h.mu.Lock()
 		if h.replicas == nil {
@@ -83,7 +84,7 @@ func (h *holderDirectory) watch(ctx context.Context) error {
 
 // watchWork is watch for a CA holder, which needs only the unfinished work.
 func (h *holderDirectory) watchWork(ctx context.Context) error {
-	for batch := range h.Store.Watch(ctx, HoldersPrefix) {
+	for batch := range h.Store.Watch(ctx, records.HoldersPrefix) {
 		h.applySealSecret(batch)
 		for _, e := range batch.Events {
 			h.merges.apply(e)
@@ -118,12 +119,12 @@ func (h *holderDirectory) problems() (all []string) {
 // without the CA key.
 type holderClient struct {
 	*Config
-	network *network
+	network *peernet.Network
 	holders *holderDirectory
 	dialer  nodelink.HolderDialer
 }
 
-func newHolderClient(cfg *Config, n *network, auth *nodelink.Authenticator, holders *holderDirectory) *holderClient {
+func newHolderClient(cfg *Config, n *peernet.Network, auth *nodelink.Authenticator, holders *holderDirectory) *holderClient {
 	c := &holderClient{Config: cfg, network: n, holders: holders}
 	c.dialer = nodelink.HolderDialer{Auth: auth, Addresses: holders.addresses, Dial: c.dialFromNode}
 	return c
@@ -149,7 +150,7 @@ const holderCallTimeout = 2 * joinTimeout
 
 // callAbout calls a method for which the holder contacts a peer.
 func (c *holderClient) callAbout(ctx context.Context, method, peer string) error {
-	return c.callWithin(ctx, c.network.timeout(peer, holderCallTimeout, maintenanceTrips), method, peer, nil)
+	return c.callWithin(ctx, c.network.Timeout(peer, holderCallTimeout, maintenanceTrips), method, peer, nil)
 }
 
 func (c *holderClient) callWithin(
@@ -162,7 +163,7 @@ func (c *holderClient) callWithin(
 	defer conn.Close()
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	return callLocal(ctx, conn, method, request, receive)
+	return rpc.CallLocal(ctx, conn, method, request, receive)
 }
 
 func (c *holderClient) renew(ctx context.Context, name string) error {
@@ -173,12 +174,12 @@ func (c *holderClient) relocate(ctx context.Context, name string) error {
 	return c.callAbout(ctx, methodRelocate, name)
 }
 
-func (c *holderClient) settle(ctx context.Context, known Peer, _ identity.ClusterInfo) error {
+func (c *holderClient) settle(ctx context.Context, known records.Peer, _ identity.ClusterInfo) error {
 	c.sendAttached(ctx)
 	return c.callAbout(ctx, methodSettle, known.Name())
 }
 
-func (c *holderClient) restore(ctx context.Context, peers []Peer) error {
+func (c *holderClient) restore(ctx context.Context, peers []records.Peer) error {
 	for _, p := range peers {
 		if err := c.call(ctx, methodRestore, p, nil); err != nil {
 			return err
@@ -187,8 +188,8 @@ func (c *holderClient) restore(ctx context.Context, peers []Peer) error {
 	return nil
 }
 
-func (c *holderClient) restoreIntent(ctx context.Context, i storedIntent) (accepted bool, err error) {
-	err = c.call(ctx, methodRestore, restoreCall{Intent: &i}, into(&accepted))
+func (c *holderClient) restoreIntent(ctx context.Context, i peerstore.StoredIntent) (accepted bool, err error) {
+	err = c.call(ctx, methodRestore, restoreCall{Intent: &i}, rpc.Into(&accepted))
 	return accepted, err
 }
 
@@ -202,8 +203,8 @@ func (c *holderClient) repairKeys(ctx context.Context, peer string) error {
 
 func (c *holderClient) problems() []string { return c.holders.problems() }
 
-func (c *holderClient) handleRejection(ctx context.Context, p Peer, err error) {
-	if !errors.Is(err, ErrLeft) && reasonIn(err) != Refusal_REPLACED {
+func (c *holderClient) handleRejection(ctx context.Context, p records.Peer, err error) {
+	if !errors.Is(err, records.ErrLeft) && rpc.ReasonIn(err) != rpc.Refusal_REPLACED {
 		return
 	}
 	if err := c.callAbout(ctx, methodCheck, p.Name()); err != nil {

@@ -16,6 +16,9 @@ import (
 
 	"causeway/clustermesh/gossip"
 	"causeway/clustermesh/internal/nodelink"
+	"causeway/clustermesh/peering/internal/rpc"
+	"causeway/clustermesh/peering/peerstore"
+	"causeway/clustermesh/peering/records"
 	"causeway/identity"
 	"causeway/identity/pki"
 	"causeway/internal/validate"
@@ -27,17 +30,17 @@ import (
 // This file handles agents' requests to a CA holder. A node may be compromised,
 // so a request only names a peer, and the holder gets the facts from that peer.
 
-func (h *Holder) holderMethods() localServer {
-	forPeer := func(name string, do func(context.Context, Peer) error) localMethod {
-		return method(func(ctx context.Context, cluster string, _ func(any)) error {
+func (h *Holder) holderMethods() rpc.LocalHandler {
+	forPeer := func(name string, do func(context.Context, records.Peer) error) rpc.LocalMethod {
+		return rpc.Method(func(ctx context.Context, cluster string, _ func(any)) error {
 			if err := validate.Name("cluster", cluster); err != nil {
 				return err
 			}
-			p, found, err := h.records.get(ctx, cluster)
+			p, found, err := h.records.Get(ctx, cluster)
 			if err != nil || !found {
 				return err
 			}
-			timeout := h.network.timeout(cluster, joinTimeout, maintenanceTrips)
+			timeout := h.network.Timeout(cluster, joinTimeout, maintenanceTrips)
 			return h.coalescer.do(ctx, name+" "+cluster, timeout, func(ctx context.Context) error {
 				return do(ctx, p.Peer)
 			})
@@ -45,20 +48,20 @@ func (h *Holder) holderMethods() localServer {
 	}
 	admit := func(c nodelink.Caller, _ string) error {
 		if !h.agents.directory.allow(c.Node) {
-			return reject(codes.ResourceExhausted, Refusal_UNKNOWN, "node %s is making too many requests", c.Node)
+			return rpc.Reject(codes.ResourceExhausted, rpc.Refusal_UNKNOWN, "node %s is making too many requests", c.Node)
 		}
 		return nil
 	}
-	return localServer{auth: h.auth, admit: admit, methods: map[string]localMethod{
+	return rpc.LocalHandler{Auth: h.auth, Admit: admit, Methods: map[string]rpc.LocalMethod{
 		methodCheck:    forPeer(methodCheck, h.check),
-		methodAttached: method(h.noteAttached),
+		methodAttached: rpc.Method(h.noteAttached),
 		methodSettle:   forPeer(methodSettle, h.settle),
-		methodRenew:    forPeer(methodRenew, func(ctx context.Context, p Peer) error { return h.Renew(ctx, p.Name()) }),
-		methodRelocate: forPeer(methodRelocate, func(ctx context.Context, p Peer) error {
+		methodRenew:    forPeer(methodRenew, func(ctx context.Context, p records.Peer) error { return h.Renew(ctx, p.Name()) }),
+		methodRelocate: forPeer(methodRelocate, func(ctx context.Context, p records.Peer) error {
 			h.agents.learnPeer(ctx, p.Name())
 			return h.Relocate(ctx, p.Name())
 		}),
-		methodRestore: method(func(ctx context.Context, c restoreCall, send func(any)) error {
+		methodRestore: rpc.Method(func(ctx context.Context, c restoreCall, send func(any)) error {
 			if c.Intent == nil {
 				return h.restoreCopy(ctx, c.Peer)
 			}
@@ -66,11 +69,11 @@ func (h *Holder) holderMethods() localServer {
 			send(accepted)
 			return err
 		}),
-		methodSign: method(h.signServer),
-		methodChangeKeys: method(func(ctx context.Context, change gossip.KeyChange, _ func(any)) error {
+		methodSign: rpc.Method(h.signServer),
+		methodChangeKeys: rpc.Method(func(ctx context.Context, change gossip.KeyChange, _ func(any)) error {
 			return h.Keys.Change(ctx, change)
 		}),
-		methodRepairKeys: forPeer(methodRepairKeys, func(ctx context.Context, p Peer) error {
+		methodRepairKeys: forPeer(methodRepairKeys, func(ctx context.Context, p records.Peer) error {
 			return h.Keys.Repair(ctx, p.Name())
 		}),
 	}}
@@ -115,7 +118,7 @@ func (h *coalescer) do(ctx context.Context, key string, timeout time.Duration, d
 }
 
 // settle is Settle with the CIDRs that the peer's etcd announces.
-func (h *Holder) settle(ctx context.Context, p Peer) error {
+func (h *Holder) settle(ctx context.Context, p records.Peer) error {
 	now, err := h.client.readCluster(ctx, p)
 	if err != nil {
 		return fmt.Errorf("read the CIDRs of peer %s: %w", p.Name(), err)
@@ -123,7 +126,7 @@ func (h *Holder) settle(ctx context.Context, p Peer) error {
 	return h.Settle(ctx, p, now)
 }
 
-func (c *peerClient) readCluster(ctx context.Context, p Peer) (info identity.ClusterInfo, err error) {
+func (c *peerClient) readCluster(ctx context.Context, p records.Peer) (info identity.ClusterInfo, err error) {
 	pin, err := pinOf(p)
 	if err != nil {
 		return info, err
@@ -156,29 +159,29 @@ func (c *peerClient) readCluster(ctx context.Context, p Peer) (info identity.Clu
 
 // sealOf authenticates the parts of a record that grant access. Endpoints and
 // CIDRs are left out: they change, and are checked against the peer.
-func sealOf(ca *pki.Authority, p Peer) string {
+func sealOf(ca *pki.Authority, p records.Peer) string {
 	key := sha256.Sum256(append([]byte("causeway peer record\n"), ca.KeyPEM()...))
 	mac := hmac.New(sha256.New, key[:])
-	mac.Write(encode([]any{
+	mac.Write(records.Encode([]any{
 		p.Name(), p.Cluster.ID, p.State, p.Authority, p.User, p.FirstUser, p.Isolated, p.Restricted, p.Exposed.IsZero(),
 	}))
 	if p.Scope.Limited() {
-		mac.Write(encode(p.Scope))
+		mac.Write(records.Encode(p.Scope))
 	}
 	if p.IDAlias != (identity.IDAlias{}) {
-		mac.Write(encode(p.IDAlias))
+		mac.Write(records.Encode(p.IDAlias))
 	}
 	if p.Relay != nil || p.Hub() != "" {
-		mac.Write(encode([]any{"hub", p.Relay, p.Hub()}))
+		mac.Write(records.Encode([]any{"hub", p.Relay, p.Hub()}))
 	}
 	if p.Path.Indirect() {
-		mac.Write(encode([]any{p.Path, p.StoreNames}))
+		mac.Write(records.Encode([]any{p.Path, p.StoreNames}))
 	}
 	if p.Transit != nil {
-		mac.Write(encode(p.Transit.Keys))
+		mac.Write(records.Encode(p.Transit.Keys))
 	}
 	if p.Change != nil {
-		mac.Write(encode(p.Change))
+		mac.Write(records.Encode(p.Change))
 	}
 	return hex.EncodeToString(mac.Sum(nil))
 }
@@ -186,29 +189,29 @@ func sealOf(ca *pki.Authority, p Peer) string {
 // restoreCopy writes back an agent's copy of a record. It does so only in a new
 // etcd in which no peer has been disconnected, or a node could undo a disconnect.
 // A copy that will never be accepted is no error, so that the agent stops asking.
-func (h *Holder) restoreCopy(ctx context.Context, p Peer) error {
-	if err := checkPeer(p); err != nil {
+func (h *Holder) restoreCopy(ctx context.Context, p records.Peer) error {
+	if err := records.CheckPeer(p); err != nil {
 		return err
 	}
-	if exists, err := h.records.exists(ctx, PeerKey(p.Name())); err != nil {
+	if exists, err := h.records.Exists(ctx, records.PeerKey(p.Name())); err != nil {
 		return err
 	} else if exists {
 		return h.coalescer.do(ctx, methodRestore+" "+p.Name(), joinTimeout, func(ctx context.Context) error {
-			return h.records.repairUser(ctx, p.Name())
+			return h.records.RepairUser(ctx, p.Name())
 		})
 	}
-	_, err := h.Store.Get(ctx, newStoreKey)
+	_, err := h.Store.Get(ctx, peerstore.NewStoreKey)
 	switch {
 	case errors.Is(err, kvstore.ErrNotFound):
 		err = errors.New("etcd is not new")
 	case err != nil:
 		return err
-	case p.State == Joining:
+	case p.State == records.Joining:
 		err = errors.New("the peer was never connected")
 	case !hmac.Equal([]byte(p.Seal), []byte(sealOf(h.cfg.Authority, p))):
 		err = errors.New("the CA holder did not write it")
 	default:
-		return h.Restore(ctx, []Peer{p})
+		return h.Restore(ctx, []records.Peer{p})
 	}
 	h.Log.Warn("ignored a node's copy of a lost peer record: run clustermesh kvstore restore, or reconnect the peer",
 		"peer", p.Name(), "node", nodelink.CallerOf(ctx).Node, "reason", err)
@@ -224,16 +227,12 @@ const (
 	HubbleRelayNames = "*.hubble-relay.cilium.io"
 )
 
-// nodeServerUser is the common name of the certificates for xDS and Hubble
-// servers on nodes. It is not an etcd user.
-const nodeServerUser = "node-server"
-
 // signServer signs for the address that the node connects from, loopback and
 // Hubble's names. Any other host could be etcd's.
 func (h *Holder) signServer(ctx context.Context, c signCall, send func(any)) error {
 	hosts := allowedHosts(c.Hosts, nodelink.RemoteAddr(ctx))
 	cert, err := h.cfg.Authority.Sign(c.Request, pki.Request{
-		User: nodeServerUser, Server: true, Hosts: hosts, Validity: nodeServerValidity,
+		User: records.NodeServerUser, Server: true, Hosts: hosts, Validity: nodeServerValidity,
 	}, h.Now())
 	if err == nil {
 		send(cert)

@@ -9,14 +9,18 @@ import (
 	"strings"
 	"testing"
 
+	"causeway/clustermesh/peering/declaration"
+	"causeway/clustermesh/peering/preflight"
+	"causeway/clustermesh/peering/records"
+	"causeway/clustermesh/peering/tokens"
 	"causeway/identity/pki"
 	"causeway/internal/dev/testenv"
 	"causeway/tunnel/transit"
 )
 
-func (s *site) record(peer string) Peer {
-	entry, _ := s.memory.Get(context.Background(), PeerKey(peer))
-	p, _ := DecodePeer(entry.Key, entry.Value)
+func (s *site) record(peer string) records.Peer {
+	entry, _ := s.memory.Get(context.Background(), records.PeerKey(peer))
+	p, _ := records.DecodePeer(entry.Key, entry.Value)
 	return p
 }
 
@@ -33,7 +37,7 @@ func (n *internet) streamThrough(ctx context.Context, from *site, hub, name, ser
 			return nil, fmt.Errorf("the hub does not relay for %s", spoke)
 		}
 	}
-	offered := slices.ContainsFunc(to.node.TransitGuests(), func(g Guest) bool { return g.Hub == hub })
+	offered := slices.ContainsFunc(to.node.TransitGuests(), func(g tokens.Guest) bool { return g.Hub == hub })
 	if p := to.record(self); p.Hub() != hub && (service != ServiceAPI || !offered) {
 		return nil, errors.New(transit.NoOffer)
 	}
@@ -46,7 +50,7 @@ func newStar(t *testing.T, o ConnectOptions) (n *internet, east, west, north *si
 	east, west, north = n.add("east", 1, exposed, encrypting), n.add("west", 2, encrypting),
 		n.add("north", 3, encrypting)
 	for _, s := range []*site{west, north} {
-		_, err := s.connect(east.token(TokenOptions{}), o)
+		_, err := s.connect(east.token(tokens.Options{}), o)
 		must(t, err)
 	}
 	return n, east, west, north
@@ -60,9 +64,9 @@ func (s *site) allow(peers ...string) {
 
 // tokenVia returns a token once the transit nodes would admit its bearer.
 func (s *site) tokenVia(hub string) string {
-	token := s.token(TokenOptions{Via: hub})
+	token := s.token(tokens.Options{Via: hub})
 	testenv.Eventually(s.t, "the guest is known", func() bool {
-		return slices.ContainsFunc(s.node.TransitGuests(), func(g Guest) bool { return g.Hub == hub })
+		return slices.ContainsFunc(s.node.TransitGuests(), func(g tokens.Guest) bool { return g.Hub == hub })
 	})
 	return token
 }
@@ -73,17 +77,17 @@ func TestConnectThroughHub(t *testing.T) {
 	for hub, want := range map[string]string{
 		"south": "not connected with the hub south", "north": "north is this cluster", "East!": "hub: ",
 	} {
-		_, err := north.CreateToken(t.Context(), TokenOptions{Via: hub})
+		_, err := north.CreateToken(t.Context(), tokens.Options{Via: hub})
 		wantError(t, err, want)
 	}
-	_, err := west.connect(north.token(TokenOptions{}), via)
+	_, err := west.connect(north.token(tokens.Options{}), via)
 	wantError(t, err, "north has not agreed", "token create --via east")
 
 	token := north.tokenVia("east")
 	for want, o := range map[string]ConnectOptions{
 		"pass --via east":         {},
 		"to agree":                {Via: "south"},
-		"cannot be forced":        {Via: "east", Path: ChooseTransitTCP},
+		"cannot be forced":        {Via: "east", Path: records.ChooseTransitTCP},
 		"does not relay for west": via,
 	} {
 		_, err := west.connect(token, o)
@@ -98,20 +102,20 @@ func TestConnectThroughHub(t *testing.T) {
 		strings.Contains(text, "can still introduce") {
 		t.Errorf("connect said:\n%s", text)
 	}
-	wantPath(t, west, north, ChooseTransit)
-	for _, p := range []Peer{west.peer("north"), north.peer("west")} {
+	wantPath(t, west, north, records.ChooseTransit)
+	for _, p := range []records.Peer{west.peer("north"), north.peer("west")} {
 		if p.Hub() != "east" || !p.Isolated {
 			t.Errorf("the record of %s has the hub %q, and isolated %v", p.Name(), p.Hub(), p.Isolated)
 		}
 	}
-	wantError(t, west.SetPath(t.Context(), "north", PathOptions{Path: ChooseTransitTCP}, func(Event) {}), "through a hub")
+	wantError(t, west.SetPath(t.Context(), "north", PathOptions{Path: records.ChooseTransitTCP}, func(Event) {}), "through a hub")
 	for from, to := range map[*site]string{west: "east", east: "west"} {
-		err := from.SetPath(t.Context(), to, PathOptions{Path: ChooseDirect, AllowNodeAddressChange: true},
+		err := from.SetPath(t.Context(), to, PathOptions{Path: records.ChooseDirect, AllowNodeAddressChange: true},
 			func(Event) {})
 		wantError(t, err, "cluster west reaches north through the hub east")
 	}
 	wantError(t, west.SetRelay(t.Context(), "north", true), "only one hub")
-	_, err = west.CreateToken(t.Context(), TokenOptions{Via: "north"})
+	_, err = west.CreateToken(t.Context(), tokens.Options{Via: "north"})
 	wantError(t, err, "only one hub")
 
 	must(t, east.SetRelay(t.Context(), "north", false))
@@ -128,13 +132,13 @@ func TestHubCannotAnswerForTheIssuer(t *testing.T) {
 	east.allow("west", "north")
 	token := north.tokenVia("east")
 	other := newCluster(t, "north", 3)
-	west.network.dialTransit = func(ctx context.Context, _, _, _ string) (net.Conn, error) {
+	west.network.DialTransit = func(ctx context.Context, _, _, _ string) (net.Conn, error) {
 		return dialLoopback(ctx, other.endpoint)
 	}
 	_, err := west.connect(token, ConnectOptions{Via: "east"})
 	wantError(t, err, "did not relay a connection to the cluster that issued the token")
 
-	west.network.dialTransit = func(ctx context.Context, hub, _, name string) (net.Conn, error) {
+	west.network.DialTransit = func(ctx context.Context, hub, _, name string) (net.Conn, error) {
 		return n.streamThrough(ctx, west, hub, name, ServiceAPI)
 	}
 	_, err = west.connect(token, ConnectOptions{Via: "east"})
@@ -146,7 +150,7 @@ func TestIntroductionsDoNotReachBehindAHub(t *testing.T) {
 	east.allow("west", "north")
 	token := north.tokenVia("east")
 	introduce := func(text string) error {
-		return west.newConnect(mustGet[Token](t)(ParseToken(text))).run(t.Context())
+		return west.newConnect(mustGet[tokens.Token](t)(tokens.Parse(text))).run(t.Context())
 	}
 	wantError(t, introduce(token), "an introduction cannot connect through a hub")
 
@@ -157,10 +161,10 @@ func TestIntroductionsDoNotReachBehindAHub(t *testing.T) {
 	}
 
 	// The hub has kept the certificates from being renewed, and brings its own north.
-	expire := func(p *Peer) { p.UserExpires = p.Since.AddDate(-1, 0, 0) }
-	must(t, west.records.update(t.Context(), west.peer("north"), expire))
+	expire := func(p *records.Peer) { p.UserExpires = p.Since.AddDate(-1, 0, 0) }
+	must(t, west.records.Update(t.Context(), west.peer("north"), expire))
 	other := newCluster(t, "north", 3)
-	wantError(t, introduce(other.token(TokenOptions{})), "an introduction cannot replace")
+	wantError(t, introduce(other.token(tokens.Options{})), "an introduction cannot replace")
 
 	invitation, err := east.client.requestToken(t.Context(), east.peer("west"), "north")
 	must(t, err)
@@ -175,7 +179,7 @@ func TestPeeringsThroughHub(t *testing.T) {
 	var clusters []*declaring
 	for _, s := range sites {
 		g := n.guard(s)
-		g.declared.all = map[string]Declaration{}
+		g.declared.all = map[string]declaration.Declaration{}
 		clusters = append(clusters, &declaring{holderCluster: g, reconciler: NewReconciler(g.holder)})
 	}
 	for _, a := range clusters {
@@ -188,10 +192,10 @@ func TestPeeringsThroughHub(t *testing.T) {
 	east := clusters[0]
 	west := clusters[1]
 	north := clusters[2]
-	declare := func(c *declaring, d Declaration) {
+	declare := func(c *declaring, d declaration.Declaration) {
 		c.declared.mu.Lock()
 		defer c.declared.mu.Unlock()
-		d.Secret, d.Version = []byte(testSecret), d.Via+relayText(d.Relay)
+		d.Secret, d.Version = []byte(testSecret), d.Via+records.RelayText(d.Relay)
 		c.declared.all[d.Peer] = d
 	}
 	await := func(c *declaring, peer, reason, text string) {
@@ -203,27 +207,27 @@ func TestPeeringsThroughHub(t *testing.T) {
 			return c.standings[peer].Reason == reason && strings.Contains(c.standings[peer].Message, text)
 		})
 	}
-	declare(west, Declaration{Peer: "north", Via: "east"})
-	await(west, "north", ReasonPeerUnreachable, "not connected with the hub east")
+	declare(west, declaration.Declaration{Peer: "north", Via: "east"})
+	await(west, "north", declaration.ReasonPeerUnreachable, "not connected with the hub east")
 	for _, c := range []*declaring{west, north} {
-		declare(east, Declaration{Peer: c.Self.Cluster})
-		declare(c, Declaration{Peer: "east", TransitEndpoints: sites[0].transit})
-		await(c, "east", ReasonConnected, "")
+		declare(east, declaration.Declaration{Peer: c.Self.Cluster})
+		declare(c, declaration.Declaration{Peer: "east", TransitEndpoints: sites[0].transit})
+		await(c, "east", declaration.ReasonConnected, "")
 	}
-	await(west, "north", ReasonPeerUnreachable, "does not relay for west")
+	await(west, "north", declaration.ReasonPeerUnreachable, "does not relay for west")
 	local := mustGet[*localCluster](t)(west.holder.role.describe(t.Context()))
-	wantError(t, local.checkTakeover(t.Context(), side{}, "north", pki.Fingerprint{}), "accepts no introduction")
-	declare(east, Declaration{Peer: "west", Relay: new(true)})
-	declare(east, Declaration{Peer: "north", Relay: new(true)})
-	await(west, "north", ReasonWaitingForPeer, "create the Peering west there")
-	declare(north, Declaration{Peer: "west", Via: "east"})
-	await(west, "north", ReasonConnected, "through the hub east")
-	await(north, "west", ReasonConnected, "through the hub east")
+	wantError(t, local.checkTakeover(t.Context(), preflight.Side{}, "north", pki.Fingerprint{}), "accepts no introduction")
+	declare(east, declaration.Declaration{Peer: "west", Relay: new(true)})
+	declare(east, declaration.Declaration{Peer: "north", Relay: new(true)})
+	await(west, "north", declaration.ReasonWaitingForPeer, "create the Peering west there")
+	declare(north, declaration.Declaration{Peer: "west", Via: "east"})
+	await(west, "north", declaration.ReasonConnected, "through the hub east")
+	await(north, "west", declaration.ReasonConnected, "through the hub east")
 
-	declare(north, Declaration{Peer: "west", Via: "south"})
-	await(north, "west", ReasonPathChangeFailed, "delete the Peering west")
+	declare(north, declaration.Declaration{Peer: "west", Via: "south"})
+	await(north, "west", declaration.ReasonPathChangeFailed, "delete the Peering west")
 	wantError(t, east.holder.SetRelay(t.Context(), "west", false), "spec.relay")
-	declare(east, Declaration{Peer: "west"})
+	declare(east, declaration.Declaration{Peer: "west"})
 	east.round()
 	if sites[0].record("west").Relay != nil {
 		t.Error("removing spec.relay did not withdraw the hub's consent")
@@ -231,14 +235,14 @@ func TestPeeringsThroughHub(t *testing.T) {
 }
 
 func TestInvalidVia(t *testing.T) {
-	for want, d := range map[string]Declaration{
+	for want, d := range map[string]declaration.Declaration{
 		"its own hub":      {Via: "north"},
 		"spec.relay":       {Via: "west"},
-		"cannot be forced": {Via: "east", Path: ChooseDirect},
+		"cannot be forced": {Via: "east", Path: records.ChooseDirect},
 		"combined":         {Via: "east", Endpoints: []string{"192.0.2.1"}},
 	} {
 		d.Peer, d.Secret = "north", []byte(testSecret)
-		if s := d.Check("west"); s == nil || s.Reason != ReasonInvalidSpec || !strings.Contains(s.Message, want) {
+		if s := d.Check("west"); s == nil || s.Reason != declaration.ReasonInvalidSpec || !strings.Contains(s.Message, want) {
 			t.Errorf("via %s: %+v, want %q", d.Via, s, want)
 		}
 	}
@@ -249,7 +253,7 @@ func TestHubToken(t *testing.T) {
 	token.Endpoints = nil
 	token.Transit = nil
 	token.Hub = "east"
-	got, err := ParseToken(token.String())
+	got, err := tokens.Parse(token.String())
 	if err != nil || got.Hub != "east" || len(got.Endpoints) > 0 || !strings.HasPrefix(token.String(), "cm2.") {
 		t.Errorf("got the hub %q and the endpoints %q: %v", got.Hub, got.Endpoints, err)
 	}

@@ -6,13 +6,17 @@ import (
 	"slices"
 	"testing"
 
+	"causeway/clustermesh/peering/internal/peeringtest"
+	"causeway/clustermesh/peering/preflight"
+	"causeway/clustermesh/peering/records"
+	"causeway/clustermesh/peering/tokens"
 	"causeway/identity"
 )
 
 // newAliasingCluster starts a cluster whose CIDRs derive from number, so that they
 // do not depend on its ID.
 func newAliasingCluster(t *testing.T, name string, number, id identity.ClusterID, change ...func(*cluster)) *cluster {
-	info := sampleInfo(name, number)
+	info := peeringtest.Cluster(name, number)
 	info.ID = id
 	return newCluster(t, name, number, append(change, func(c *cluster) {
 		c.Cluster = func() identity.ClusterInfo { return info }
@@ -37,7 +41,7 @@ func wantConsistentIDs(t *testing.T, all ...*cluster) {
 			if knownAs == 0 {
 				knownAs = self.ID
 			}
-			if here.State != Connected || here.RealID() != other.Cluster().ID || there.Cluster.ID != knownAs ||
+			if here.State != records.Connected || here.RealID() != other.Cluster().ID || there.Cluster.ID != knownAs ||
 				slices.Contains(peers, here.Cluster.ID) {
 				t.Errorf("%s has %s as %s with ID %d and %+v, and has ID %d there",
 					self.Name, here.Name(), here.State, here.Cluster.ID, here.IDAlias, there.Cluster.ID)
@@ -76,7 +80,7 @@ func TestOnlyAClusterWithoutPeersIsRenumbered(t *testing.T) {
 	east := newAliasingCluster(t, "east", 2, 2)
 	east.mustConnect(west)
 	alone := newAliasingCluster(t, "north", 3, 2, automatic)
-	if _, err := alone.connect(west.token(TokenOptions{}), ConnectOptions{}); !errors.Is(err, ErrRenumbered) {
+	if _, err := alone.connect(west.token(tokens.Options{}), ConnectOptions{}); !errors.Is(err, ErrRenumbered) {
 		t.Errorf("without peers: %v", err)
 	}
 
@@ -84,40 +88,12 @@ func TestOnlyAClusterWithoutPeersIsRenumbered(t *testing.T) {
 	south := newAliasingCluster(t, "south", 4, 4, automatic)
 	north := newAliasingCluster(t, "north", 3, 4)
 	for _, c := range []*cluster{south, north} {
-		_, err := c.connect(west.token(TokenOptions{}), ConnectOptions{Isolated: true})
+		_, err := c.connect(west.token(tokens.Options{}), ConnectOptions{Isolated: true})
 		must(t, err)
 	}
-	_, err := south.connect(north.token(TokenOptions{}), ConnectOptions{Isolated: true})
+	_, err := south.connect(north.token(tokens.Options{}), ConnectOptions{Isolated: true})
 	must(t, err)
 	wantConsistentIDs(t, west, north, south)
-}
-
-func TestAgreeIDs(t *testing.T) {
-	type ids = []identity.ClusterID
-	var full ids
-	for id := 2; id <= 255; id++ {
-		full = append(full, identity.ClusterID(id))
-	}
-	for name, tc := range map[string]struct {
-		joiner, issuer idSpace
-		want           [2]identity.ClusterID // zeros: no ID is free
-	}{
-		"free IDs":         {idSpace{own: ids{1}}, idSpace{own: ids{2}}, [2]identity.ClusterID{1, 2}},
-		"the same ID":      {idSpace{own: ids{1}}, idSpace{own: ids{1}}, [2]identity.ClusterID{128, 129}},
-		"a peer's ID":      {idSpace{own: ids{1}}, idSpace{own: ids{2}, peers: ids{1}}, [2]identity.ClusterID{128, 2}},
-		"an alias's ID":    {idSpace{own: ids{9}}, idSpace{own: ids{2, 9}}, [2]identity.ClusterID{128, 2}},
-		"an earlier alias": {idSpace{own: ids{1, 7}}, idSpace{own: ids{1, 7, 8}}, [2]identity.ClusterID{128, 8}},
-		"free in both": {
-			idSpace{own: ids{1}, peers: ids{128}}, idSpace{own: ids{1}, peers: ids{129}},
-			[2]identity.ClusterID{130, 131},
-		},
-		"none is free": {idSpace{own: ids{1}}, idSpace{own: ids{1}, peers: full}, [2]identity.ClusterID{}},
-	} {
-		joiner, issuer, err := agreeIDs(tc.joiner, tc.issuer)
-		if got := [2]identity.ClusterID{joiner, issuer}; got != tc.want || (err != nil) != (joiner == 0) {
-			t.Errorf("%s: got %v, %v, want %v", name, got, err, tc.want)
-		}
-	}
 }
 
 // Two connects that have chosen the same ID cannot both store it.
@@ -131,9 +107,9 @@ func TestTakenIDIsNotStored(t *testing.T) {
 	for _, ids := range [][2]identity.ClusterID{
 		{1, 0}, {known.Cluster.ID, 0}, {known.IDAlias.KnownAs, 0}, {3, known.Cluster.ID},
 	} {
-		p := Peer{Cluster: sampleInfo("north", 3), State: Joining, IDAlias: identity.IDAlias{KnownAs: ids[1]}}
+		p := records.Peer{Cluster: peeringtest.Cluster("north", 3), State: records.Joining, IDAlias: identity.IDAlias{KnownAs: ids[1]}}
 		p.Cluster.ID = ids[0]
-		if err := local.writeWithAliases(t.Context(), &p, side{info: p.Cluster}, nil); !errors.Is(err, errIDTaken) {
+		if err := local.writeWithAliases(t.Context(), &p, preflight.Side{Info: p.Cluster}, nil); !errors.Is(err, errIDTaken) {
 			t.Errorf("ID %d, known as %d: %v", ids[0], ids[1], err)
 		}
 	}

@@ -9,6 +9,10 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"causeway/clustermesh/internal/nodelink"
+	"causeway/clustermesh/peering/internal/rpc"
+	"causeway/clustermesh/peering/preflight"
+	"causeway/clustermesh/peering/records"
+	"causeway/clustermesh/peering/tokens"
 	"causeway/identity"
 	"causeway/identity/pki"
 	"causeway/internal/validate"
@@ -24,9 +28,9 @@ type introduction struct {
 	*connector
 	local *localCluster
 	progress
-	own side
+	own preflight.Side
 	// peer is the introducer.
-	peer Peer
+	peer records.Peer
 	// widen is as in ConnectOptions.
 	widen bool
 }
@@ -51,13 +55,13 @@ func (c *connect) agreeOnIntroductions(offered bool) {
 }
 
 // connectPeers joins the introducer's peers.
-func (by *introduction) connectPeers(ctx context.Context, peers []knownPeer, lock *connectLock) error {
+func (by *introduction) connectPeers(ctx context.Context, peers []preflight.KnownPeer, lock *connectLock) error {
 	var failed []string
 	var errs []error
 	for _, k := range peers {
-		name := k.info.Name
-		if here, already := by.own.peer(name); !k.introduced || name == by.local.Self.Cluster ||
-			(already && !here.replaceable) {
+		name := k.Info.Name
+		if here, already := by.own.Peer(name); !k.Introduced || name == by.local.Self.Cluster ||
+			(already && !here.Replaceable) {
 			continue
 		}
 		err := lock.refresh(ctx)
@@ -81,11 +85,11 @@ func (by *introduction) connectPeers(ctx context.Context, peers []knownPeer, loc
 
 // complete joins the peers of a connected cluster that an earlier connect has missed.
 func (by *introduction) complete(ctx context.Context, introducer string, missing []string, lock *connectLock) error {
-	stored, found, err := by.records.get(ctx, introducer)
+	stored, found, err := by.records.Get(ctx, introducer)
 	if err != nil {
 		return err
 	}
-	if !found || !stored.introduces() {
+	if !found || !stored.Introduces() {
 		return fmt.Errorf("cluster %s is not connected, or is isolated, so it cannot introduce its peers", introducer)
 	}
 	by.peer = stored.Peer
@@ -93,9 +97,9 @@ func (by *introduction) complete(ctx context.Context, introducer string, missing
 		return err
 	}
 
-	var peers []knownPeer
+	var peers []preflight.KnownPeer
 	for _, name := range missing {
-		peers = append(peers, knownPeer{info: identity.ClusterInfo{Name: name}, introduced: true})
+		peers = append(peers, preflight.KnownPeer{Info: identity.ClusterInfo{Name: name}, Introduced: true})
 	}
 	by.done(by.peer, describePath(ctx, by.node, by.peer))
 	return by.connectPeers(ctx, peers, lock)
@@ -103,32 +107,32 @@ func (by *introduction) complete(ctx context.Context, introducer string, missing
 
 // connectIntroduced skips a cluster that a decision on either side keeps apart. That
 // is no failure, and a merge must not retry it.
-func (by *introduction) connectIntroduced(ctx context.Context, k knownPeer) error {
+func (by *introduction) connectIntroduced(ctx context.Context, k preflight.KnownPeer) error {
 	err := by.tryIntroduced(ctx, k)
-	if refusalCode(err) != Refusal_NOT_INTRODUCED {
+	if rpc.RefusalCode(err) != rpc.Refusal_NOT_INTRODUCED {
 		return err
 	}
-	text := nodelink.Sanitize(fmt.Sprintf("not connected with %s: %s", k.info.Name, err))
-	by.report(Event{Stage: StagePreflight, Peer: k.info.Name, Text: text, Notice: true})
+	text := nodelink.Sanitize(fmt.Sprintf("not connected with %s: %s", k.Info.Name, err))
+	by.report(Event{Stage: StagePreflight, Peer: k.Info.Name, Text: text, Notice: true})
 	return nil
 }
 
-func (by *introduction) tryIntroduced(ctx context.Context, k knownPeer) error {
-	name := k.info.Name
+func (by *introduction) tryIntroduced(ctx context.Context, k preflight.KnownPeer) error {
+	name := k.Info.Name
 	var text string
-	err := by.client.call(ctx, by.peer, func(l *link) error {
+	err := by.client.call(ctx, by.peer, func(l *rpc.Link) error {
 		// The introducer makes a request of its own, over an unknown distance.
 		base := rtt.Timeout(joinTimeout, rtt.Max, rtt.Request)
-		ctx, cancel := by.network.withTimeout(ctx, by.peer.Name(), base, 2)
+		ctx, cancel := by.network.WithTimeout(ctx, by.peer.Name(), base, 2)
 		defer cancel()
-		resp, err := l.Introduce(ctx, &IntroduceRequest{To: name})
+		resp, err := l.Introduce(ctx, &rpc.IntroduceRequest{To: name})
 		text = resp.GetToken()
 		return err
 	})
 	if err != nil {
 		return err
 	}
-	t, err := ParseToken(text)
+	t, err := tokens.Parse(text)
 	if err != nil {
 		return fmt.Errorf("the token obtained by cluster %s: %w", by.peer.Name(), err)
 	}
@@ -136,7 +140,7 @@ func (by *introduction) tryIntroduced(ctx context.Context, k knownPeer) error {
 		return fmt.Errorf("cluster %s obtained a token from cluster %s instead", by.peer.Name(), t.Cluster)
 	}
 	dialsOnly := len(t.Transit) == 0
-	if dialsOnly && k.byTransit && by.canInvite() {
+	if dialsOnly && k.ByTransit && by.canInvite() {
 		return by.invite(ctx, name)
 	}
 	c := by.newConnect(by.local, t, by.progress)
@@ -149,14 +153,14 @@ func (by *introduction) tryIntroduced(ctx context.Context, k knownPeer) error {
 	case by.canInvite():
 		c.notice(StagePreflight, "%s cannot be reached from here: asking it to dial this cluster's transit port", name)
 		return by.invite(ctx, name)
-	case !dialsOnly || (!k.byTransit && !by.peer.ByTransit()):
+	case !dialsOnly || (!k.ByTransit && !by.peer.ByTransit()):
 		return err
 	}
 	// One of the clusters is behind NAT, so this follows from their setup and
 	// is not a failure.
 	why := fmt.Sprintf("neither it nor %s exposes a transit port: %s, and connect them with a token from that cluster",
-		by.local.Self.Cluster, howToExpose)
-	if by.peer.ByTransit() && k.byTransit {
+		by.local.Self.Cluster, preflight.HowToExpose)
+	if by.peer.ByTransit() && k.ByTransit {
 		why += fmt.Sprintf(", or through %s with token create --via %[1]s", by.peer.Name())
 	}
 	by.local.Log.Info("an introduced cluster is unreachable", "cluster", name, "error", noPath.Err)
@@ -166,49 +170,49 @@ func (by *introduction) tryIntroduced(ctx context.Context, k knownPeer) error {
 
 // authorizeIntroduction returns the caller's record and that of another peer, if the two
 // may be introduced.
-func (v *server) authorizeIntroduction(ctx context.Context, name string) (_, _ Peer, err error) {
+func (v *server) authorizeIntroduction(ctx context.Context, name string) (_, _ records.Peer, err error) {
 	caller, err := v.privilegedCaller(ctx)
 	if err != nil {
-		return Peer{}, Peer{}, err
+		return records.Peer{}, records.Peer{}, err
 	}
 	if err := validate.Name("cluster", name); err != nil {
-		return Peer{}, Peer{}, reject(codes.InvalidArgument, Refusal_UNKNOWN, "%s", err)
+		return records.Peer{}, records.Peer{}, rpc.Reject(codes.InvalidArgument, rpc.Refusal_UNKNOWN, "%s", err)
 	}
-	to, found, err := v.records.get(ctx, name)
+	to, found, err := v.records.Get(ctx, name)
 	if err != nil {
-		return Peer{}, Peer{}, v.localFailure(err)
+		return records.Peer{}, records.Peer{}, v.localFailure(err)
 	}
 	if !found || !mayIntroduce(caller.Peer, to.Peer) {
-		return Peer{}, Peer{}, reject(codes.FailedPrecondition, Refusal_UNKNOWN, "cannot introduce cluster %s", name)
+		return records.Peer{}, records.Peer{}, rpc.Reject(codes.FailedPrecondition, rpc.Refusal_UNKNOWN, "cannot introduce cluster %s", name)
 	}
 	return caller.Peer, to.Peer, nil
 }
 
-func mayIntroduce(a, b Peer) bool {
-	return a.Name() != b.Name() && a.introduces() && b.introduces()
+func mayIntroduce(a, b records.Peer) bool {
+	return a.Name() != b.Name() && a.Introduces() && b.Introduces()
 }
 
 // Introduce obtains a token from another peer on the caller's behalf.
-func (v *server) Introduce(ctx context.Context, req *IntroduceRequest) (*IntroduceResponse, error) {
+func (v *server) Introduce(ctx context.Context, req *rpc.IntroduceRequest) (*rpc.IntroduceResponse, error) {
 	caller, to, err := v.authorizeIntroduction(ctx, req.GetTo())
 	if err != nil {
 		return nil, err
 	}
 	text, err := v.client.requestToken(ctx, to, caller.Name())
 	if err != nil {
-		return nil, reject(codes.FailedPrecondition, Refusal_UNKNOWN, "failed to get a token from cluster %s: %s",
+		return nil, rpc.Reject(codes.FailedPrecondition, rpc.Refusal_UNKNOWN, "failed to get a token from cluster %s: %s",
 			to.Name(), err)
 	}
-	return &IntroduceResponse{Token: text}, nil
+	return &rpc.IntroduceResponse{Token: text}, nil
 }
 
 // requestToken asks a peer for a token for another cluster, and rejects a token
 // that is not the peer's own.
-func (c *peerClient) requestToken(ctx context.Context, to Peer, cluster string) (text string, err error) {
-	ctx, cancel := c.network.withTimeout(ctx, to.Name(), requestTimeout, rtt.Request)
+func (c *peerClient) requestToken(ctx context.Context, to records.Peer, cluster string) (text string, err error) {
+	ctx, cancel := c.network.WithTimeout(ctx, to.Name(), requestTimeout, rtt.Request)
 	defer cancel()
-	err = c.request(ctx, to, func(l *link) error {
-		resp, err := l.Invite(ctx, &InviteRequest{Cluster: cluster})
+	err = c.request(ctx, to, func(l *rpc.Link) error {
+		resp, err := l.Invite(ctx, &rpc.InviteRequest{Cluster: cluster})
 		text = resp.GetToken()
 		return err
 	})
@@ -219,8 +223,8 @@ func (c *peerClient) requestToken(ctx context.Context, to Peer, cluster string) 
 }
 
 // checkTokenOf rejects a token that is not the peer's own.
-func checkTokenOf(p Peer, text string) error {
-	t, err := ParseToken(text)
+func checkTokenOf(p records.Peer, text string) error {
+	t, err := tokens.Parse(text)
 	if err != nil {
 		return err
 	}
@@ -235,27 +239,27 @@ func checkTokenOf(p Peer, text string) error {
 }
 
 // Invite creates a token for a cluster that a peer introduces.
-func (v *server) Invite(ctx context.Context, req *InviteRequest) (*InviteResponse, error) {
+func (v *server) Invite(ctx context.Context, req *rpc.InviteRequest) (*rpc.InviteResponse, error) {
 	caller, err := v.privilegedCaller(ctx)
 	if err != nil {
 		return nil, err
 	}
 	if err := validate.Name("cluster", req.GetCluster()); err != nil {
-		return nil, reject(codes.InvalidArgument, Refusal_UNKNOWN, "%s", err)
+		return nil, rpc.Reject(codes.InvalidArgument, rpc.Refusal_UNKNOWN, "%s", err)
 	}
-	if !caller.introduces() || req.GetCluster() == v.Self.Cluster ||
+	if !caller.Introduces() || req.GetCluster() == v.Self.Cluster ||
 		req.GetCluster() == caller.Name() {
-		return nil, reject(codes.FailedPrecondition, Refusal_UNKNOWN,
+		return nil, rpc.Reject(codes.FailedPrecondition, rpc.Refusal_UNKNOWN,
 			"cluster %s is not allowed to introduce cluster %s", caller.Name(), req.GetCluster())
 	}
 	local, err := v.node.describe(ctx)
 	if err != nil {
 		return nil, v.localFailure(err)
 	}
-	t, err := local.createToken(ctx, v.tokens, TokenOptions{TTL: introductionTTL}, req.GetCluster())
+	t, err := local.createToken(ctx, v.tokens, tokens.Options{TTL: tokens.IntroductionTTL}, req.GetCluster())
 	if err != nil {
 		return nil, v.localFailure(err)
 	}
 	v.Log.Info("a peer is introducing a cluster", "peer", caller.Name(), "cluster", req.GetCluster(), "token", t)
-	return &InviteResponse{Token: t.String()}, nil
+	return &rpc.InviteResponse{Token: t.String()}, nil
 }

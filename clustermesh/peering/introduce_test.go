@@ -5,6 +5,10 @@ import (
 	"errors"
 	"strings"
 	"testing"
+
+	"causeway/clustermesh/peering/internal/rpc"
+	"causeway/clustermesh/peering/records"
+	"causeway/clustermesh/peering/tokens"
 )
 
 func TestThirdClusterIsIntroduced(t *testing.T) {
@@ -12,7 +16,7 @@ func TestThirdClusterIsIntroduced(t *testing.T) {
 	east := newEtcdCluster(t, "east", 1)
 	north := newEtcdCluster(t, "north", 3)
 	east.mustConnect(west)
-	e, err := north.connect(west.token(TokenOptions{}), ConnectOptions{})
+	e, err := north.connect(west.token(tokens.Options{}), ConnectOptions{})
 	if err != nil {
 		t.Fatalf("%v\n%s", err, e)
 	}
@@ -27,7 +31,7 @@ func TestThirdClusterIsIntroduced(t *testing.T) {
 	all := []*cluster{west, east, north}
 	for _, a := range all {
 		for _, b := range all {
-			if a != b && a.state(b.Self.Cluster) != Connected {
+			if a != b && a.state(b.Self.Cluster) != records.Connected {
 				t.Errorf("%s says that %s is %q", a.Self.Cluster, b.Self.Cluster, a.state(b.Self.Cluster))
 			}
 		}
@@ -43,14 +47,14 @@ func TestThirdClusterIsIntroduced(t *testing.T) {
 
 func TestIsolated(t *testing.T) {
 	for name, tc := range map[string]struct {
-		token  TokenOptions
+		token  tokens.Options
 		option ConnectOptions
 		// why is the notice if one side has asked for introductions.
 		why string
 	}{
-		"by the token":  {token: TokenOptions{Isolated: true}, why: "the token of west does not allow that"},
+		"by the token":  {token: tokens.Options{Isolated: true}, why: "the token of west does not allow that"},
 		"by the joiner": {option: ConnectOptions{Isolated: true}, why: "only the token of west allows that"},
-		"by both":       {token: TokenOptions{Isolated: true}, option: ConnectOptions{Isolated: true}},
+		"by both":       {token: tokens.Options{Isolated: true}, option: ConnectOptions{Isolated: true}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			west := newCluster(t, "west", 2)
@@ -71,13 +75,13 @@ func TestIsolated(t *testing.T) {
 				t.Errorf("want the notice %q in:\n%s", tc.why, e)
 			}
 			// It is not introduced on request either, nor to clusters that join later.
-			err = north.client.call(t.Context(), north.peer("west"), func(l *link) error {
-				return second(l.Introduce(t.Context(), &IntroduceRequest{To: "east"}))
+			err = north.client.call(t.Context(), north.peer("west"), func(l *rpc.Link) error {
+				return second(l.Introduce(t.Context(), &rpc.IntroduceRequest{To: "east"}))
 			})
 			wantError(t, err, "cannot introduce cluster east")
 			south := newCluster(t, "south", 4)
 			south.mustConnect(west)
-			if south.state("north") != "" || south.state("east") != Connected {
+			if south.state("north") != "" || south.state("east") != records.Connected {
 				t.Errorf("south says that north is %q and east %q", south.state("north"), south.state("east"))
 			}
 		})
@@ -90,9 +94,9 @@ func TestOpenTokenOfAnEarlierReleaseIntroducesNobody(t *testing.T) {
 	north := newCluster(t, "north", 3)
 	east.mustConnect(west)
 
-	token := west.token(TokenOptions{})
-	parsed := mustGet[Token](t)(ParseToken(token))
-	must(t, west.Store.Put(t.Context(), tokenKey(parsed.ID), encode(recordOf(parsed))))
+	token := west.token(tokens.Options{})
+	parsed := mustGet[tokens.Token](t)(tokens.Parse(token))
+	must(t, west.Store.Put(t.Context(), tokens.Key(parsed.ID), records.Encode(tokens.RecordOf(parsed))))
 
 	mustGet[*events](t)(north.connect(token, ConnectOptions{}))
 	if north.state("east") != "" || !west.peer("north").Isolated || !north.peer("west").Isolated {
@@ -105,15 +109,15 @@ func TestFailedIntroductionUndoesNothingElse(t *testing.T) {
 	east := newCluster(t, "east", 1)
 	north := newCluster(t, "north", 3)
 	east.mustConnect(west)
-	north.setVerify(func(_ context.Context, p Peer) error {
+	north.setVerify(func(_ context.Context, p records.Peer) error {
 		if p.Name() == "east" {
 			return errSilent
 		}
 		return nil
 	})
-	_, err := north.connect(west.token(TokenOptions{}), ConnectOptions{})
+	_, err := north.connect(west.token(tokens.Options{}), ConnectOptions{})
 	wantError(t, err, "connected with west, but not with east: ", "no echo came back", "again with a token from east")
-	if north.state("west") != Connected || north.state("east") != "" || east.state("north") != "" {
+	if north.state("west") != records.Connected || north.state("east") != "" || east.state("north") != "" {
 		t.Errorf("north says west is %q and east %q, east says north is %q",
 			north.state("west"), north.state("east"), east.state("north"))
 	}
@@ -128,16 +132,16 @@ func TestIntroductionsAreForPeers(t *testing.T) {
 	north := newCluster(t, "north", 3)
 	east.mustConnect(west)
 	for _, to := range []string{"north", "east", "west", "../x", ""} {
-		err := east.client.call(t.Context(), east.peer("west"), func(l *link) error {
-			return second(l.Introduce(t.Context(), &IntroduceRequest{To: to}))
+		err := east.client.call(t.Context(), east.peer("west"), func(l *rpc.Link) error {
+			return second(l.Introduce(t.Context(), &rpc.IntroduceRequest{To: to}))
 		})
 		if err == nil {
 			t.Errorf("introduced to %q", to)
 		}
 	}
 	for _, cluster := range []string{"east", "west", "../x", ""} {
-		err := east.client.call(t.Context(), east.peer("west"), func(l *link) error {
-			return second(l.Invite(t.Context(), &InviteRequest{Cluster: cluster}))
+		err := east.client.call(t.Context(), east.peer("west"), func(l *rpc.Link) error {
+			return second(l.Invite(t.Context(), &rpc.InviteRequest{Cluster: cluster}))
 		})
 		if err == nil {
 			t.Errorf("invited %q", cluster)
@@ -145,14 +149,14 @@ func TestIntroductionsAreForPeers(t *testing.T) {
 	}
 	// A token for one cluster is invalid for any other.
 	var text string
-	must(t, east.client.call(t.Context(), east.peer("west"), func(l *link) error {
-		resp, err := l.Invite(t.Context(), &InviteRequest{Cluster: "south"})
+	must(t, east.client.call(t.Context(), east.peer("west"), func(l *rpc.Link) error {
+		resp, err := l.Invite(t.Context(), &rpc.InviteRequest{Cluster: "south"})
 		text = resp.GetToken()
 		return err
 	}))
 	_, err := north.connect(text, ConnectOptions{})
 	wantError(t, err, "the token is only valid for cluster south")
-	if errors.Is(err, ErrLeft) || north.state("west") != "" {
+	if errors.Is(err, records.ErrLeft) || north.state("west") != "" {
 		t.Error("north is connected")
 	}
 }

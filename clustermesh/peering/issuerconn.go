@@ -8,6 +8,12 @@ import (
 	"slices"
 
 	"causeway/clustermesh/internal/nodelink"
+	"causeway/clustermesh/peering/internal/hostport"
+	"causeway/clustermesh/peering/internal/peernet"
+	"causeway/clustermesh/peering/internal/rpc"
+	"causeway/clustermesh/peering/peercheck"
+	"causeway/clustermesh/peering/preflight"
+	"causeway/clustermesh/peering/tokens"
 	"causeway/internal/wait"
 	"causeway/internal/wait/hedge"
 	"causeway/tunnel/transit"
@@ -16,16 +22,16 @@ import (
 // issuerConn is a joiner's connection to the cluster that issued a token. The
 // token authenticates it, until certificates are exchanged.
 type issuerConn struct {
-	network *network
-	token   Token
+	network *peernet.Network
+	token   tokens.Token
 	// dial sets the rest.
-	link     *link
+	link     *rpc.Link
 	endpoint string
 }
 
 // dial opens the connection for the token's requests, at whichever address of the
 // token responds first. That does not decide the path.
-func (c *issuerConn) dial(ctx context.Context, own side, report func(Check)) (err error) {
+func (c *issuerConn) dial(ctx context.Context, own preflight.Side, report func(peercheck.Check)) (err error) {
 	if c.token.Hub != "" {
 		return c.dialHub(ctx, own, report)
 	}
@@ -36,17 +42,17 @@ func (c *issuerConn) dial(ctx context.Context, own side, report func(Check)) (er
 	type attempt struct {
 		endpoint string
 		conn     *tls.Conn
-		checks   []Check
+		checks   []peercheck.Check
 		err      error
 	}
 	attempts, ok := hedge.First(ctx,
 		slices.Concat(direct, c.token.Transit), func(ctx context.Context, endpoint string) (a attempt, ok bool) {
 			a.endpoint = endpoint
-			p := c.apiProbe(own, endpoint, func(check Check) { a.checks = append(a.checks, check) })
+			p := c.apiProbe(own, endpoint, func(check peercheck.Check) { a.checks = append(a.checks, check) })
 			if slices.Contains(c.token.Transit, endpoint) {
-				a.conn, a.err = p.openAsGuest(ctx, guestKey(c.token.Secret))
+				a.conn, a.err = p.OpenAsGuest(ctx, tokens.GuestKey(c.token.Secret))
 			} else {
-				a.conn, a.err = p.open(ctx)
+				a.conn, a.err = p.Open(ctx)
 			}
 			return a, a.err == nil
 		}, func(late attempt) { late.conn.Close() })
@@ -66,7 +72,7 @@ func (c *issuerConn) dial(ctx context.Context, own side, report func(Check)) (er
 	}
 	if ok {
 		c.endpoint = last.endpoint
-		c.link, err = newLink(nodelink.NewConn(last.conn, c.token.Cluster))
+		c.link, err = rpc.NewLink(nodelink.NewConn(last.conn, c.token.Cluster))
 		return err
 	}
 	err = fmt.Errorf("cluster %s cannot be reached: %w", c.token.Cluster, cause)
@@ -78,11 +84,11 @@ func (c *issuerConn) dial(ctx context.Context, own side, report func(Check)) (er
 
 // foreignEndpoints returns the token's API endpoints, except those at which
 // something of this mesh would respond instead. clashes explains the latter.
-func (c *issuerConn) foreignEndpoints(own side) (endpoints, clashes []string) {
+func (c *issuerConn) foreignEndpoints(own preflight.Side) (endpoints, clashes []string) {
 	for _, at := range c.token.Endpoints {
-		theirs := side{endpoints: []string{at}, exposure: Exposure{Nodes: addressesOf([]string{at})}}
-		theirs.info.Name = c.token.Cluster
-		switch found := nodeConflicts(own, theirs); {
+		theirs := preflight.Side{Endpoints: []string{at}, Exposure: preflight.Exposure{Nodes: hostport.IPs([]string{at})}}
+		theirs.Info.Name = c.token.Cluster
+		switch found := preflight.NodeConflicts(own, theirs); {
 		case len(found) == 0:
 			endpoints = append(endpoints, at)
 		case clashes == nil:
@@ -92,18 +98,18 @@ func (c *issuerConn) foreignEndpoints(own side) (endpoints, clashes []string) {
 	return endpoints, clashes
 }
 
-func (c *issuerConn) apiProbe(own side, endpoint string, report func(Check)) probe {
-	pin := nodelink.Pin{Cluster: c.token.Cluster, CA: c.token.Authority, Source: "token", OwnCA: own.authority}
-	return c.network.proberOf(c.token.Cluster).probe(endpoint, pin.TLS(endpoint, c.network.Now), report)
+func (c *issuerConn) apiProbe(own preflight.Side, endpoint string, report func(peercheck.Check)) peernet.Probe {
+	pin := nodelink.Pin{Cluster: c.token.Cluster, CA: c.token.Authority, Source: "token", OwnCA: own.Authority}
+	return c.network.ProberOf(c.token.Cluster).Probe(endpoint, pin.TLS(endpoint, c.network.Now), report)
 }
 
-func (c *issuerConn) credential() *Credential {
-	return &Credential{Id: c.token.ID, Secret: c.token.Secret}
+func (c *issuerConn) credential() *rpc.Credential {
+	return &rpc.Credential{Id: c.token.ID, Secret: c.token.Secret}
 }
 
-func (c *issuerConn) look(ctx context.Context, own side, probe bool) (*LookResponse, error) {
-	ctx, cancel := c.network.withTimeout(ctx, c.token.Cluster, joinTimeout, 2+joinerProbeTrips)
+func (c *issuerConn) look(ctx context.Context, own preflight.Side, probe bool) (*rpc.LookResponse, error) {
+	ctx, cancel := c.network.WithTimeout(ctx, c.token.Cluster, joinTimeout, 2+joinerProbeTrips)
 	defer cancel()
-	resp, err := c.link.Look(ctx, &LookRequest{Token: c.credential(), Joiner: own.message(), Probe: probe})
-	return resp, fromPeer(c.token.Cluster, err)
+	resp, err := c.link.Look(ctx, &rpc.LookRequest{Token: c.credential(), Joiner: own.Message(), Probe: probe})
+	return resp, rpc.FromPeer(c.token.Cluster, err)
 }

@@ -6,6 +6,10 @@ import (
 	"context"
 	"errors"
 
+	"causeway/clustermesh/peering/gossipkeys"
+	"causeway/clustermesh/peering/internal/mergeplan"
+	"causeway/clustermesh/peering/internal/rpc"
+	"causeway/clustermesh/peering/records"
 	"causeway/internal/wait/rtt"
 )
 
@@ -16,12 +20,12 @@ func (g GossipKeys) Repair(ctx context.Context, peer string) error {
 }
 
 func (k *keyRotator) repairKeys(ctx context.Context, peer string) error {
-	p, found, err := k.records.get(ctx, peer)
-	if err != nil || !found || p.State != Connected {
+	p, found, err := k.records.Get(ctx, peer)
+	if err != nil || !found || p.State != records.Connected {
 		return err
 	}
 	// The peer passes requests on only to the clusters that this one cannot reach.
-	peers, err := k.records.list(ctx)
+	peers, err := k.records.List(ctx)
 	if err != nil {
 		return err
 	}
@@ -38,30 +42,30 @@ func (k *keyRotator) repairKeys(ctx context.Context, peer string) error {
 	}
 	ring, err := k.ring(ctx)
 	switch {
-	case err != nil || bytes.Equal(ringOf(ring), theirs.ring):
+	case err != nil || bytes.Equal(gossipkeys.Hash(ring), theirs.Ring):
 		return err
-	case cmp.Or(cmp.Compare(ring.At, theirs.ringAt), bytes.Compare(ringOf(ring), theirs.ring)) < 0:
+	case cmp.Or(cmp.Compare(ring.At, theirs.RingAt), bytes.Compare(gossipkeys.Hash(ring), theirs.Ring)) < 0:
 		return nil // The peer's agents ask it to send its newer keys.
 	}
-	req := &KeyringRequest{At: max(ring.At, theirs.ringAt+1), Keys: ring.Keys, Covered: covered}
+	req := &rpc.KeyringRequest{At: max(ring.At, theirs.RingAt+1), Keys: ring.Keys, Covered: covered}
 	k.Log.Info("sending the gossip keys to a peer that has older ones", "cluster", peer)
 	// If the peer was rebuilt, its old disks have these keys, and it has forgotten any
 	// rotation that was due.
-	return errors.Join(k.rings.sendRing(ctx, p.Peer, req), k.Store.Put(ctx, keyExpiryKey, exposedKeys(k.Now())))
+	return errors.Join(k.rings.sendRing(ctx, p.Peer, req), k.Store.Put(ctx, gossipkeys.ExpiryKey, gossipkeys.ExposedExpiry(k.Now())))
 }
 
 // describePeer returns the first member of a peer's survey, which is the peer.
-func (k *keyRotator) describePeer(ctx context.Context, p Peer, covered []string) (theirs member, err error) {
-	ctx, cancel := k.client.network.withTimeout(ctx, p.Name(), requestTimeout, rtt.Request)
+func (k *keyRotator) describePeer(ctx context.Context, p records.Peer, covered []string) (theirs mergeplan.Member, err error) {
+	ctx, cancel := k.client.network.WithTimeout(ctx, p.Name(), requestTimeout, rtt.Request)
 	defer cancel()
-	err = k.client.call(ctx, p, func(l *link) error {
-		events, err := NewMergesClient(l.GRPC).Survey(ctx, &SurveyRequest{Covered: covered, Isolated: true})
+	err = k.client.call(ctx, p, func(l *rpc.Link) error {
+		events, err := rpc.NewMergesClient(l.GRPC).Survey(ctx, &rpc.SurveyRequest{Covered: covered, Isolated: true})
 		if err != nil {
 			return err
 		}
 		first, err := events.Recv()
 		if err == nil {
-			theirs, err = parseMember(first.GetMember())
+			theirs, err = mergeplan.ParseMember(first.GetMember())
 		}
 		return err
 	})

@@ -12,6 +12,10 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"causeway/clustermesh/internal/nodelink"
+	"causeway/clustermesh/peering/gossipkeys"
+	"causeway/clustermesh/peering/internal/rpc"
+	"causeway/clustermesh/peering/peerstore"
+	"causeway/clustermesh/peering/records"
 	"causeway/internal/codec"
 	"causeway/internal/wait/rtt"
 	"causeway/kvstore"
@@ -23,26 +27,17 @@ import (
 
 const (
 	// rotationKey exists while a revoked node knows the gossip keys.
-	rotationKey = HoldersPrefix + "rotation"
+	rotationKey = records.HoldersPrefix + "rotation"
 	// keyringTimeout bounds one step of a rotation in a cluster and in the peers that
 	// it passes the step to.
 	keyringTimeout = 15 * time.Second
 )
-
-// maxRingKeys is gossip's limit on the keyring.
-const maxRingKeys = 8
 
 // rotation is the value of rotationKey.
 type rotation struct {
 	Since time.Time `json:"since"`
 	// Problem is why the last attempt failed.
 	Problem string `json:"problem,omitempty"`
-}
-
-// StoredRing is the value of RingKey.
-type StoredRing struct {
-	At   uint64   `json:"at"`
-	Keys [][]byte `json:"keys"` // base64
 }
 
 // rotateIfDue returns no result if no rotation is due.
@@ -68,13 +63,13 @@ func (h *Holder) rotateIfDue(ctx context.Context) []CutOffResult {
 	if readable && r.Problem != nodelink.Sanitize(err.Error()) {
 		r.Problem = nodelink.Sanitize(err.Error())
 		h.Log.Warn("failed to rotate the gossip keys; will retry", "error", err)
-		_ = h.Store.CompareAndSwap(ctx, rotationKey, entry.Revision, encode(r)) // only for status
+		_ = h.Store.CompareAndSwap(ctx, rotationKey, entry.Revision, records.Encode(r)) // only for status
 	}
 	return []CutOffResult{{Detail: "the node can read gossip until a retry succeeds: " + nodelink.Sanitize(err.Error())}}
 }
 
 // Keyring takes part in a peer's rotation.
-func (c controlServer) Keyring(ctx context.Context, req *KeyringRequest) (*KeyringResponse, error) {
+func (c controlServer) Keyring(ctx context.Context, req *rpc.KeyringRequest) (*rpc.KeyringResponse, error) {
 	v := c.v
 	p, err := v.caller(ctx)
 	if err == nil {
@@ -84,39 +79,39 @@ func (c controlServer) Keyring(ctx context.Context, req *KeyringRequest) (*Keyri
 		return nil, err
 	}
 	if keys := req.GetKeys(); len(keys) > 0 {
-		err = checkKeys(keys)
+		err = gossipkeys.Check(keys)
 	}
-	if len(req.GetCovered()) > maxPeers || req.GetAt() > uint64(time.Now().Add(time.Hour).UnixMilli()) {
+	if len(req.GetCovered()) > records.MaxPeers || req.GetAt() > uint64(time.Now().Add(time.Hour).UnixMilli()) {
 		err = errors.New("it lists too many clusters, or its time is in the future")
 	}
 	if err != nil {
-		return nil, reject(codes.InvalidArgument, Refusal_UNKNOWN, "%s", err)
+		return nil, rpc.Reject(codes.InvalidArgument, rpc.Refusal_UNKNOWN, "%s", err)
 	}
 	if err := v.rings.distribute(ctx, req); err != nil {
-		return nil, reject(codes.Aborted, Refusal_UNKNOWN, "%s", shownTo(p.Scope.Limited(), err.Error()))
+		return nil, rpc.Reject(codes.Aborted, rpc.Refusal_UNKNOWN, "%s", shownTo(p.Scope.Limited(), err.Error()))
 	}
-	return &KeyringResponse{}, nil
+	return &rpc.KeyringResponse{}, nil
 }
 
 // ringUpdater applies the steps of a rotation of the gossip keys.
 type ringUpdater struct {
 	*Config
-	records *recordStore
+	records *peerstore.Store
 	client  *peerClient
 	node    nodeAccess
 }
 
 // distribute applies one step locally, and in the peers that no other cluster
 // covers.
-func (u *ringUpdater) distribute(ctx context.Context, req *KeyringRequest) error {
-	peers, err := u.records.list(ctx)
+func (u *ringUpdater) distribute(ctx context.Context, req *rpc.KeyringRequest) error {
+	peers, err := u.records.List(ctx)
 	if err != nil {
 		return err
 	}
-	peers = slices.DeleteFunc(peers, func(p Peer) bool {
-		return slices.Contains(req.GetCovered(), p.Name()) || replaceable(p, u.Now())
+	peers = slices.DeleteFunc(peers, func(p records.Peer) bool {
+		return slices.Contains(req.GetCovered(), p.Name()) || records.Replaceable(p, u.Now())
 	})
-	next := &KeyringRequest{
+	next := &rpc.KeyringRequest{
 		At: req.GetAt(), Keys: req.GetKeys(), Covered: append(slices.Clone(req.GetCovered()), u.Self.Cluster),
 	}
 	for _, p := range peers {
@@ -131,7 +126,7 @@ func (u *ringUpdater) distribute(ctx context.Context, req *KeyringRequest) error
 	if len(req.GetKeys()) > 0 {
 		ctx, cancel := context.WithTimeout(ctx, keyringTimeout)
 		defer cancel()
-		errs[0] = u.applyRing(ctx, StoredRing{At: req.GetAt(), Keys: req.GetKeys()})
+		errs[0] = u.applyRing(ctx, gossipkeys.StoredRing{At: req.GetAt(), Keys: req.GetKeys()})
 	}
 	calls.Wait()
 	errs = slices.DeleteFunc(errs, func(err error) bool { return err == nil })
@@ -141,30 +136,30 @@ func (u *ringUpdater) distribute(ctx context.Context, req *KeyringRequest) error
 	return nil
 }
 
-func (u *ringUpdater) sendRing(ctx context.Context, p Peer, req *KeyringRequest) error {
+func (u *ringUpdater) sendRing(ctx context.Context, p records.Peer, req *rpc.KeyringRequest) error {
 	base := keyringTimeout
 	if len(req.GetKeys()) == 0 {
 		base = requestTimeout
 	}
 	// A peer that accepts the connection may pass the step on, over an unknown
 	// distance.
-	step, cancel := u.client.network.withTimeout(ctx, p.Name(), rtt.Timeout(base, rtt.Max, rtt.Request), 2)
+	step, cancel := u.client.network.WithTimeout(ctx, p.Name(), rtt.Timeout(base, rtt.Max, rtt.Request), 2)
 	defer cancel()
-	dial, cancel := u.client.network.withTimeout(step, p.Name(), base, 2)
+	dial, cancel := u.client.network.WithTimeout(step, p.Name(), base, 2)
 	defer cancel()
-	err := u.client.call(dial, p, func(l *link) error {
-		_, err := NewControlClient(l.GRPC).Keyring(step, req)
+	err := u.client.call(dial, p, func(l *rpc.Link) error {
+		_, err := rpc.NewControlClient(l.GRPC).Keyring(step, req)
 		return err
 	})
 	u.client.handleRejection(step, p, err)
-	if errors.Is(err, ErrLeft) {
+	if errors.Is(err, records.ErrLeft) {
 		return nil
 	}
 	return err
 }
 
 // applyRing stores a ring, and waits until the cluster's live nodes use it.
-func (u *ringUpdater) applyRing(ctx context.Context, ring StoredRing) error {
+func (u *ringUpdater) applyRing(ctx context.Context, ring gossipkeys.StoredRing) error {
 	for {
 		old, revision, err := u.readRing(ctx)
 		switch {
@@ -173,12 +168,12 @@ func (u *ringUpdater) applyRing(ctx context.Context, ring StoredRing) error {
 		case old.At >= ring.At:
 			err = fmt.Errorf("the gossip keys of cluster %s were changed at the same time", u.Self.Cluster)
 		default:
-			ops := []kvstore.Op{{Kind: kvstore.OpPut, Key: RingKey, Value: encode(ring)}}
+			ops := []kvstore.Op{{Kind: kvstore.OpPut, Key: gossipkeys.RingKey, Value: records.Encode(ring)}}
 			// Not before the last step: a node that is away from etcd holds up the others.
 			if len(keysExcept(old.Keys, ring.Keys)) > 0 && len(ring.Keys) == 1 {
 				ops = append(ops, kvstore.Op{Kind: kvstore.OpPut, Key: sealSecretKey, Value: newSealSecret()})
 			}
-			err = u.Store.Txn(ctx, []kvstore.Condition{{Key: RingKey, Revision: revision}}, ops)
+			err = u.Store.Txn(ctx, []kvstore.Condition{{Key: gossipkeys.RingKey, Revision: revision}}, ops)
 		}
 		switch {
 		case errors.Is(err, kvstore.ErrConflict):
@@ -190,8 +185,8 @@ func (u *ringUpdater) applyRing(ctx context.Context, ring StoredRing) error {
 	}
 }
 
-func (u *ringUpdater) readRing(ctx context.Context) (ring StoredRing, revision int64, err error) {
-	entry, err := u.Store.Get(ctx, RingKey)
+func (u *ringUpdater) readRing(ctx context.Context) (ring gossipkeys.StoredRing, revision int64, err error) {
+	entry, err := u.Store.Get(ctx, gossipkeys.RingKey)
 	if err == nil {
 		err = codec.Unmarshal(entry.Value, &ring)
 	}

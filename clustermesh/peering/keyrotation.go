@@ -1,7 +1,6 @@
 package peering
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"math/rand/v2"
@@ -9,6 +8,9 @@ import (
 	"time"
 
 	"causeway/clustermesh/gossip"
+	"causeway/clustermesh/peering/internal/mergeplan"
+	"causeway/clustermesh/peering/internal/rpc"
+	"causeway/clustermesh/peering/peerstore"
 	"causeway/internal/wait"
 )
 
@@ -23,7 +25,7 @@ const (
 // so that no two changes interleave and no joining cluster misses a step.
 type keyRotator struct {
 	*Config
-	records *recordStore
+	records *peerstore.Store
 	client  *peerClient
 	rings   *ringUpdater
 	merger  *merger
@@ -42,8 +44,8 @@ func (g GossipKeys) Change(ctx context.Context, change gossip.KeyChange) error {
 }
 
 func (k *keyRotator) changeKeys(ctx context.Context, change gossip.KeyChange) error {
-	return k.takeSteps(ctx, func(ring gossip.Ring, all mesh) ([][][]byte, error) {
-		if err := all.checkCurrent(ring); err != nil {
+	return k.takeSteps(ctx, func(ring gossip.Ring, all mergeplan.Mesh) ([][][]byte, error) {
+		if err := all.CheckCurrent(ring); err != nil {
 			return nil, err
 		}
 		next, err := change.Apply(ring.Keys)
@@ -60,10 +62,10 @@ func (k *keyRotator) rotate(ctx context.Context, retry bool) error {
 			return err
 		}
 	}
-	return k.takeSteps(ctx, func(ring gossip.Ring, all mesh) ([][][]byte, error) {
-		old := all.keysInUse(ring.Keys)
+	return k.takeSteps(ctx, func(ring gossip.Ring, all mergeplan.Mesh) ([][][]byte, error) {
+		old := all.KeysInUse(ring.Keys)
 		key := [][]byte{gossip.NewKey()}
-		return [][][]byte{slices.Concat(old, key), slices.Concat(key, old), key}, all.checkCurrent(ring)
+		return [][][]byte{slices.Concat(old, key), slices.Concat(key, old), key}, all.CheckCurrent(ring)
 	})
 }
 
@@ -75,17 +77,17 @@ func (k *keyRotator) repeatLastStep(ctx context.Context) error {
 	}
 	h.release()
 	ring, err := k.ring(ctx)
-	if err != nil || len(ring.Keys) == 1 || ring.At < all.ringAt() {
+	if err != nil || len(ring.Keys) == 1 || ring.At < all.RingAt() {
 		return err
 	}
-	return k.rings.distribute(ctx, &KeyringRequest{At: ring.At, Keys: ring.Keys})
+	return k.rings.distribute(ctx, &rpc.KeyringRequest{At: ring.At, Keys: ring.Keys})
 }
 
 // takeSteps gives the mesh each keyring of a plan, once all nodes have the one before.
-func (k *keyRotator) takeSteps(ctx context.Context, plan func(gossip.Ring, mesh) ([][][]byte, error)) error {
+func (k *keyRotator) takeSteps(ctx context.Context, plan func(gossip.Ring, mergeplan.Mesh) ([][][]byte, error)) error {
 	ctx, cancel := context.WithTimeout(ctx, keyChangeTimeout)
 	defer cancel()
-	if err := k.rings.distribute(ctx, &KeyringRequest{}); err != nil {
+	if err := k.rings.distribute(ctx, &rpc.KeyringRequest{}); err != nil {
 		return fmt.Errorf("all clusters must respond, so no gossip key was changed: %w", err)
 	}
 	h, all, err := k.lock(ctx)
@@ -101,7 +103,7 @@ func (k *keyRotator) takeSteps(ctx context.Context, plan func(gossip.Ring, mesh)
 	if err != nil {
 		return err
 	}
-	at := max(ring.At, all.ringAt())
+	at := max(ring.At, all.RingAt())
 	// A cluster without peers may be waiting for its backup, so its keys must not
 	// become newer than those of its mesh.
 	if len(all) > 1 {
@@ -109,7 +111,7 @@ func (k *keyRotator) takeSteps(ctx context.Context, plan func(gossip.Ring, mesh)
 	}
 	for _, keys := range steps {
 		at++
-		if err := k.rings.distribute(h.ctx, &KeyringRequest{At: at, Keys: keys}); err != nil {
+		if err := k.rings.distribute(h.ctx, &rpc.KeyringRequest{At: at, Keys: keys}); err != nil {
 			return err
 		}
 	}
@@ -124,7 +126,7 @@ func (k *keyRotator) ring(ctx context.Context) (gossip.Ring, error) {
 	return k.merger.currentRing(ctx, local)
 }
 
-func (k *keyRotator) lock(ctx context.Context) (*surveyHold, mesh, error) {
+func (k *keyRotator) lock(ctx context.Context) (*surveyHold, mergeplan.Mesh, error) {
 	for began := time.Now(); ; {
 		h, all, err := k.survey(ctx, newMergeID())
 		// A random pause separates rotations that each got some of the locks.
@@ -136,41 +138,14 @@ func (k *keyRotator) lock(ctx context.Context) (*surveyHold, mesh, error) {
 }
 
 // survey fails if a cluster is down. It locks the mesh unless id is empty.
-func (k *keyRotator) survey(ctx context.Context, id string) (h *surveyHold, all mesh, err error) {
+func (k *keyRotator) survey(ctx context.Context, id string) (h *surveyHold, all mergeplan.Mesh, err error) {
 	h = newSurveyHold(ctx)
 	err = h.within(func() (err error) {
-		all, err = k.merger.surveyMesh(h, &SurveyRequest{MergeId: id, Isolated: true})
-		if c, down := all.down(); err == nil && down {
+		all, err = k.merger.surveyMesh(h, &rpc.SurveyRequest{MergeId: id, Isolated: true})
+		if c, down := all.Down(); err == nil && down {
 			return errUnreachable(c)
 		}
 		return err
 	})
 	return h, all, err
-}
-
-// encryptsWith reports whether key is known to be a member's primary key.
-func (c member) encryptsWith(key []byte) bool {
-	return bytes.Equal(c.ring, ringOf(gossip.Ring{Keys: [][]byte{key}}))
-}
-
-// checkCurrent keeps a cluster that has missed a rotation from spreading its old keys.
-func (m mesh) checkCurrent(ring gossip.Ring) error {
-	for _, c := range m {
-		if len(c.ring) > 0 && c.ringAt > ring.At && !slices.ContainsFunc(ring.Keys, c.encryptsWith) {
-			return fmt.Errorf("cluster %s has newer gossip keys, which this cluster has yet to receive: "+
-				"try again when clustermesh status is ok", c.name)
-		}
-	}
-	return nil
-}
-
-// keysInUse drops the keys that failed attempts have left, so that they do not fill the
-// keyring. A lagging node may still encrypt with the second key.
-func (m mesh) keysInUse(keys [][]byte) (used [][]byte) {
-	for i, key := range keys {
-		if i < 2 || slices.ContainsFunc(m, func(c member) bool { return c.encryptsWith(key) }) {
-			used = append(used, key)
-		}
-	}
-	return used[:min(len(used), maxRingKeys-1)]
 }

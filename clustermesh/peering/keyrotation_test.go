@@ -9,6 +9,9 @@ import (
 	"time"
 
 	"causeway/clustermesh/gossip"
+	"causeway/clustermesh/peering/gossipkeys"
+	"causeway/clustermesh/peering/records"
+	"causeway/clustermesh/peering/tokens"
 	"causeway/internal/dev/testenv"
 	"causeway/internal/scope"
 	"causeway/kvstore"
@@ -22,7 +25,7 @@ func chain(t *testing.T) (w *meshWorld, a, b, c *meshCluster) {
 		m.base.Report = func(string) Report { return Report{GossipKeys: fingerprintsOf(m.gossipKeys())} }
 	}
 	a, b, c = w.add("a", 1, reports), w.add("b", 2, reports), w.add("c", 3, reports)
-	mustGet[*events](t)(a.connect(b.token(TokenOptions{Isolated: true, Scope: scope.Scope{Import: scope.None()}}), ConnectOptions{}))
+	mustGet[*events](t)(a.connect(b.token(tokens.Options{Isolated: true, Scope: scope.Scope{Import: scope.None()}}), ConnectOptions{}))
 	mustGet[*events](t)(c.tryJoin(b, ConnectOptions{Isolated: true}))
 	a.setRing(1, b.gossipKeys())
 	c.setRing(1, b.gossipKeys())
@@ -33,7 +36,7 @@ func (m *meshCluster) setRing(at uint64, keys [][]byte) {
 	m.base.mu.Lock()
 	defer m.base.mu.Unlock()
 	m.base.keys = keys
-	must(m.t, m.store.Put(m.t.Context(), RingKey, encode(StoredRing{at, keys})))
+	must(m.t, m.store.Put(m.t.Context(), gossipkeys.RingKey, records.Encode(gossipkeys.StoredRing{At: at, Keys: keys})))
 }
 
 // awaitExpiry advances the clock to the next rotation, once that is scheduled.
@@ -151,7 +154,7 @@ func TestConnectSurvivesARotationAfterPreflight(t *testing.T) {
 	d := w.add("d", 4)
 	d.setRing(1, b.gossipKeys())
 	rotate := sync.OnceFunc(func() { must(t, d.rotator.rotate(t.Context(), false)) })
-	must(t, b.Connect(t.Context(), d.token(TokenOptions{}), ConnectOptions{Isolated: true}, func(e Event) {
+	must(t, b.Connect(t.Context(), d.token(tokens.Options{}), ConnectOptions{Isolated: true}, func(e Event) {
 		if e.Stage == StageJoin {
 			rotate()
 		}

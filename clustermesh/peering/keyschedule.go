@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"causeway/clustermesh/internal/nodelink"
+	"causeway/clustermesh/peering/gossipkeys"
+	"causeway/clustermesh/peering/records"
 	"causeway/internal/codec"
 	"causeway/internal/wait"
 	"causeway/kvstore"
@@ -27,33 +29,8 @@ const (
 	keyClaim = keyChangeTimeout + 2*keyringTimeout
 )
 
-// exposedKeyLifetime lets one rotation cover a series of disconnects.
-const exposedKeyLifetime = 10 * time.Second
-
-// keyExpiryKey says when the gossip keys must be replaced.
-const keyExpiryKey = HoldersPrefix + "key-expiry"
-
-// keyExpiry is the value of keyExpiryKey.
-type keyExpiry struct {
-	Due time.Time `json:"due"`
-	// Exposed is true if somebody outside the mesh may know the keys.
-	Exposed bool `json:"exposed,omitempty"`
-	// Keys has the fingerprints of the keys that expire. If another cluster replaces
-	// them first, this one need not.
-	Keys []string `json:"keys,omitempty"`
-	// Retry is the time of the next attempt, and Problem why the last one failed.
-	Retry   time.Time `json:"retry,omitzero"`
-	Problem string    `json:"problem,omitempty"`
-}
-
-// exposedKeys returns the value that requests a rotation. Keys is filled in afterwards,
-// so that it includes one that was on its way to a peer during the disconnect.
-func exposedKeys(now time.Time) []byte {
-	return encode(keyExpiry{Due: now.Add(exposedKeyLifetime).UTC(), Exposed: true})
-}
-
 // needsWork also holds if the clock was ahead when the record was written.
-func needsWork(e keyExpiry, now time.Time) bool {
+func needsWork(e gossipkeys.Expiry, now time.Time) bool {
 	if !e.Retry.IsZero() {
 		return !now.Before(e.Retry) || e.Retry.Sub(now) > 2*keyClaim
 	}
@@ -62,14 +39,16 @@ func needsWork(e keyExpiry, now time.Time) bool {
 }
 
 // watchedExpiry is a process's copy of the record, or nil.
-type watchedExpiry struct{ atomic.Pointer[keyExpiry] }
+type watchedExpiry struct {
+	atomic.Pointer[gossipkeys.Expiry]
+}
 
 // apply reports whether the event is about the record.
 func (w *watchedExpiry) apply(event kvstore.Event) bool {
-	if event.Key != keyExpiryKey {
+	if event.Key != gossipkeys.ExpiryKey {
 		return false
 	}
-	e := new(keyExpiry)
+	e := new(gossipkeys.Expiry)
 	if event.Kind == kvstore.EventDelete || codec.Unmarshal(event.Value, e) != nil {
 		e = nil
 	}
@@ -106,12 +85,12 @@ func (k *keyRotator) run(ctx context.Context, watched *holderDirectory) error {
 
 // expire takes the next step for the stored record.
 func (k *keyRotator) expire(ctx context.Context) error {
-	entry, err := k.Store.Get(ctx, keyExpiryKey)
+	entry, err := k.Store.Get(ctx, gossipkeys.ExpiryKey)
 	if err != nil && !errors.Is(err, kvstore.ErrNotFound) {
 		return err
 	}
 	now := k.Now().UTC()
-	e := keyExpiry{Due: now.Add(keyLifetime)}
+	e := gossipkeys.Expiry{Due: now.Add(keyLifetime)}
 	_ = codec.Unmarshal(entry.Value, &e) // a missing or damaged record starts a new schedule
 	ring, _, err := k.rings.readRing(ctx)
 	if err != nil || !needsWork(e, now) {
@@ -125,7 +104,7 @@ func (k *keyRotator) expire(ctx context.Context) error {
 	case attempted: // its last step may have reached only this cluster
 		return k.attempt(ctx, e, entry.Revision)
 	case !remain:
-		e = keyExpiry{Due: now.Add(keyLifetime), Keys: held}
+		e = gossipkeys.Expiry{Due: now.Add(keyLifetime), Keys: held}
 	case len(held) > 1 && now.Sub(e.Due).Abs() < manualKeyGrace:
 		return nil
 	default:
@@ -136,18 +115,18 @@ func (k *keyRotator) expire(ctx context.Context) error {
 
 // attempt claims the record and rotates. A disconnect meanwhile replaces the record,
 // which then stays.
-func (k *keyRotator) attempt(ctx context.Context, e keyExpiry, revision int64) error {
+func (k *keyRotator) attempt(ctx context.Context, e gossipkeys.Expiry, revision int64) error {
 	e.Retry = k.Now().Add(keyClaim).UTC()
 	if err := k.writeExpiry(ctx, e, revision); err != nil {
 		return err
 	}
-	claimed, err := k.Store.Get(ctx, keyExpiryKey)
-	if err != nil || !slices.Equal(claimed.Value, encode(e)) {
+	claimed, err := k.Store.Get(ctx, gossipkeys.ExpiryKey)
+	if err != nil || !slices.Equal(claimed.Value, records.Encode(e)) {
 		return err
 	}
 	if err := k.rotate(ctx, e.Problem != ""); err == nil {
 		k.Log.Info("rotated the gossip keys")
-		e = keyExpiry{Due: k.Now().Add(keyLifetime).UTC()}
+		e = gossipkeys.Expiry{Due: k.Now().Add(keyLifetime).UTC()}
 	} else {
 		pause := min(max(k.Now().Sub(e.Due)/8, minUpkeepRetry), maxUpkeepRetry)
 		e.Retry = k.Now().Add(pause).UTC()
@@ -161,7 +140,7 @@ func (k *keyRotator) attempt(ctx context.Context, e keyExpiry, revision int64) e
 	return k.writeExpiry(ctx, e, claimed.Revision)
 }
 
-func (k *keyRotator) writeExpiry(ctx context.Context, e keyExpiry, revision int64) error {
-	return k.Store.Txn(ctx, []kvstore.Condition{{Key: keyExpiryKey, Revision: revision}},
-		[]kvstore.Op{{Kind: kvstore.OpPut, Key: keyExpiryKey, Value: encode(e)}})
+func (k *keyRotator) writeExpiry(ctx context.Context, e gossipkeys.Expiry, revision int64) error {
+	return k.Store.Txn(ctx, []kvstore.Condition{{Key: gossipkeys.ExpiryKey, Revision: revision}},
+		[]kvstore.Op{{Kind: kvstore.OpPut, Key: gossipkeys.ExpiryKey, Value: records.Encode(e)}})
 }

@@ -4,8 +4,8 @@ import (
 	"context"
 	"fmt"
 
+	"causeway/clustermesh/peering/records"
 	"causeway/internal/clusterlabels"
-	"causeway/internal/intent"
 	"causeway/internal/validate"
 )
 
@@ -15,41 +15,27 @@ func (d *Decisions) SetLabels(ctx context.Context, peer string, labels clusterla
 	if err := validate.Name("cluster", peer); err != nil {
 		return err
 	}
-	p, found, err := d.records.get(ctx, peer)
+	p, found, err := d.records.Get(ctx, peer)
 	switch {
 	case err != nil:
 		return err
-	case !found || p.State != Connected:
+	case !found || p.State != records.Connected:
 		return fmt.Errorf("cluster %s is not a connected peer: see clustermesh peers", peer)
 	case p.Declared:
 		return fmt.Errorf("peer %s is managed by a Peering resource: set spec.labels with kubectl edit peering %[1]s",
 			peer)
 	}
-	return d.records.setLabels(ctx, p.Peer, labels)
-}
-
-func (r *recordStore) setLabels(ctx context.Context, p Peer, labels clusterlabels.ClusterLabels) error {
-	err := r.decide(ctx, p.Name(), func(s *peerState) error {
-		if s.record == nil || s.record.Connection() != p.Connection() {
-			return fmt.Errorf("the connection with cluster %s changed meanwhile: try again", p.Name())
-		}
-		s.Labels.Set(intent.Labels{Connection: p.Connection(), Labels: labels}, r.Now())
-		return nil
-	})
-	if err == nil {
-		r.Log.Info("assigned labels to a peer", "cluster", p.Name(), "labels", labels)
-	}
-	return err
+	return d.records.SetLabels(ctx, p.Peer, labels)
 }
 
 // applyLabels gives a peer the labels of its declaration. Invalid ones, which
-// [Declaration.Check] reports, count as none.
-func (r *Reconciler) applyLabels(ctx context.Context, t *declarationState, p Peer) error {
+// [declaration.Declaration.Check] reports, count as none.
+func (r *Reconciler) applyLabels(ctx context.Context, t *declarationState, p records.Peer) error {
 	labels, _ := clusterlabels.NewClusterLabels(t.Labels)
 	if labels == p.Labels {
 		return nil
 	}
 	t.relabeled = true
 	t.followed = false
-	return r.h.records.setLabels(ctx, p, labels)
+	return r.h.records.SetLabels(ctx, p, labels)
 }

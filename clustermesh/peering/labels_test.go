@@ -3,6 +3,7 @@ package peering
 import (
 	"testing"
 
+	"causeway/clustermesh/peering/records"
 	"causeway/internal/clusterlabels"
 )
 
@@ -29,7 +30,7 @@ func TestAssignedLabelsChangeOnlyOnRequest(t *testing.T) {
 	east.restoreBackup(old, "")
 	want("after an older backup", "area=us")
 
-	must(t, east.Store.Put(ctx, PeerKey("west"), EncodePeer(old.Records[0])))
+	must(t, east.Store.Put(ctx, records.PeerKey("west"), records.EncodePeer(old.Records[0])))
 	if got := east.watchAccess(nil)[0].Labels; got != "area=us" {
 		t.Errorf("with a stale record, a node applies %q", got)
 	}

@@ -12,14 +12,18 @@ import (
 	"google.golang.org/grpc/status"
 
 	"causeway/clustermesh/internal/nodelink"
+	"causeway/clustermesh/peering/internal/rpc"
+	"causeway/clustermesh/peering/peercheck"
+	"causeway/clustermesh/peering/records"
+	"causeway/clustermesh/peering/tokens"
 )
 
 func TestHugeMessagesAreRefused(t *testing.T) {
 	west := newCluster(t, "west", 2)
 	east := newCluster(t, "east", 1)
-	c, _ := joinRequest(t, east, west.token(TokenOptions{}))
-	_, err := c.link.Look(t.Context(), &LookRequest{
-		Token: c.credential(), Joiner: &Side{Mesh: strings.Repeat("x", nodelink.MaxMessage+1)},
+	c, _ := joinRequest(t, east, west.token(tokens.Options{}))
+	_, err := c.link.Look(t.Context(), &rpc.LookRequest{
+		Token: c.credential(), Joiner: &rpc.Side{Mesh: strings.Repeat("x", nodelink.MaxMessage+1)},
 	})
 	if status.Code(err) != codes.ResourceExhausted {
 		t.Errorf("got %v", err)
@@ -34,17 +38,17 @@ func TestHugeMessagesAreRefused(t *testing.T) {
 func TestGuessing(t *testing.T) {
 	west := newCluster(t, "west", 2)
 	east := newCluster(t, "east", 1)
-	c, _ := joinRequest(t, east, west.token(TokenOptions{}))
+	c, _ := joinRequest(t, east, west.token(tokens.Options{}))
 	right := c.token
-	for range maxFailures {
-		c.token.Secret = newToken().Secret
+	for range tokens.MaxFailures {
+		c.token.Secret = tokens.New().Secret
 		_, err := c.look(t.Context(), c.own, false)
 		wantError(t, err, "unknown token")
 	}
 	c.token = right
 	_, err := c.look(t.Context(), c.own, false)
 	wantError(t, err, "too many rejected tokens from this address: wait a minute")
-	west.clock.set(failureWindow + time.Second)
+	west.clock.set(tokens.FailureWindow + time.Second)
 	if _, err := c.look(t.Context(), c.own, false); err != nil {
 		t.Errorf("a minute later: %v", err)
 	}
@@ -57,7 +61,7 @@ func TestChecksForOthersAreBounded(t *testing.T) {
 	east.mustConnect(west)
 	begun := make(chan struct{}, maxVerifying+1)
 	release := make(chan struct{})
-	west.setVerify(func(context.Context, Peer) error {
+	west.setVerify(func(context.Context, records.Peer) error {
 		begun <- struct{}{}
 		<-release
 		return nil
@@ -66,7 +70,7 @@ func TestChecksForOthersAreBounded(t *testing.T) {
 	ask := func(within time.Duration) error {
 		ctx, cancel := context.WithTimeout(t.Context(), within)
 		defer cancel()
-		return east.AskChecks(ctx, p, func(Check) {})
+		return east.AskChecks(ctx, p, func(peercheck.Check) {})
 	}
 	var all sync.WaitGroup
 	for range maxVerifying {
@@ -99,18 +103,18 @@ func TestChecksForOthersAreBounded(t *testing.T) {
 func TestStrangersGetNothing(t *testing.T) {
 	west := newCluster(t, "west", 2)
 	east := newCluster(t, "east", 1)
-	c, _ := joinRequest(t, east, west.token(TokenOptions{}))
+	c, _ := joinRequest(t, east, west.token(tokens.Options{}))
 	ctx := t.Context()
-	calls := map[string]func(*link) error{
-		"confirm":   func(l *link) error { return second(l.Confirm(ctx, &ConfirmRequest{})) },
-		"report":    func(l *link) error { return second(l.Report(ctx, &ReportRequest{})) },
-		"locate":    func(l *link) error { return second(l.Locate(ctx, &LocateRequest{})) },
-		"renew":     func(l *link) error { return second(l.Renew(ctx, &RenewRequest{})) },
-		"leave":     func(l *link) error { return second(l.Leave(ctx, &LeaveRequest{})) },
-		"introduce": func(l *link) error { return second(l.Introduce(ctx, &IntroduceRequest{To: "north"})) },
-		"invite":    func(l *link) error { return second(l.Invite(ctx, &InviteRequest{Cluster: "north"})) },
-		"verify": func(l *link) error {
-			return east.client.remoteVerify(ctx, l, false, func(Check) {})
+	calls := map[string]func(*rpc.Link) error{
+		"confirm":   func(l *rpc.Link) error { return second(l.Confirm(ctx, &rpc.ConfirmRequest{})) },
+		"report":    func(l *rpc.Link) error { return second(l.Report(ctx, &rpc.ReportRequest{})) },
+		"locate":    func(l *rpc.Link) error { return second(l.Locate(ctx, &rpc.LocateRequest{})) },
+		"renew":     func(l *rpc.Link) error { return second(l.Renew(ctx, &rpc.RenewRequest{})) },
+		"leave":     func(l *rpc.Link) error { return second(l.Leave(ctx, &rpc.LeaveRequest{})) },
+		"introduce": func(l *rpc.Link) error { return second(l.Introduce(ctx, &rpc.IntroduceRequest{To: "north"})) },
+		"invite":    func(l *rpc.Link) error { return second(l.Invite(ctx, &rpc.InviteRequest{Cluster: "north"})) },
+		"verify": func(l *rpc.Link) error {
+			return east.client.remoteVerify(ctx, l, false, func(peercheck.Check) {})
 		},
 	}
 	for name, call := range calls {
@@ -122,12 +126,12 @@ func TestStrangersGetNothing(t *testing.T) {
 	p := east.peer("west")
 	for _, user := range []string{"agent", "root", "peer-east-aaaaaaaa", "peer-north-aaaaaaaa"} {
 		for name, call := range calls {
-			if err := east.callAs(t, west, user, call); !errors.Is(err, ErrLeft) {
+			if err := east.callAs(t, west, user, call); !errors.Is(err, records.ErrLeft) {
 				t.Errorf("%s as %s: %v", name, user, err)
 			}
 		}
 	}
-	if got := west.peer("east"); got.State != Connected || got.User == "" || p.State != Connected {
+	if got := west.peer("east"); got.State != records.Connected || got.User == "" || p.State != records.Connected {
 		t.Errorf("west's record is now %+v", got)
 	}
 }

@@ -6,6 +6,10 @@ import (
 	"fmt"
 	"slices"
 
+	"causeway/clustermesh/peering/gossipkeys"
+	"causeway/clustermesh/peering/internal/hostport"
+	"causeway/clustermesh/peering/preflight"
+	"causeway/clustermesh/peering/records"
 	"causeway/identity/pki"
 )
 
@@ -27,82 +31,82 @@ type localCluster struct {
 var errNoRing = errors.New("this node has not read the cluster's gossip keys from etcd yet; try again")
 
 // side returns the description of this cluster and its peers.
-func (l *localCluster) side(ctx context.Context) (side, error) {
+func (l *localCluster) side(ctx context.Context) (preflight.Side, error) {
 	authority, err := l.keys.authority(ctx)
 	if err != nil {
-		return side{}, err
+		return preflight.Side{}, err
 	}
 	ring := l.Ring()
 	if ring.At == 0 {
-		return side{}, errNoRing
+		return preflight.Side{}, errNoRing
 	}
 	own, err := l.ownAddresses(ctx)
 	if err != nil {
-		return side{}, err
+		return preflight.Side{}, err
 	}
-	own.protocol, own.mesh, own.info = Protocol, l.Mesh, l.Cluster()
-	own.authority, own.pem = authority.Fingerprint(), authority.CertPEM()
-	own.ring = ringOf(ring)
-	own.requires = l.Requires
-	own.restricted = l.restricted
-	entries, err := l.Store.List(ctx, PeersPrefix)
+	own.Protocol, own.Mesh, own.Info = preflight.Protocol, l.Mesh, l.Cluster()
+	own.Authority, own.AuthorityPEM = authority.Fingerprint(), authority.CertPEM()
+	own.Ring = gossipkeys.Hash(ring)
+	own.Requires = l.Requires
+	own.Restricted = l.restricted
+	entries, err := l.Store.List(ctx, records.PeersPrefix)
 	if err != nil {
-		return side{}, fmt.Errorf("list the peers: %w", err)
+		return preflight.Side{}, fmt.Errorf("list the peers: %w", err)
 	}
 	for _, e := range entries {
-		p, err := DecodePeer(e.Key, e.Value)
+		p, err := records.DecodePeer(e.Key, e.Value)
 		if err != nil {
-			return side{}, err // the unreadable record may hide a conflict
+			return preflight.Side{}, err // the unreadable record may hide a conflict
 		}
 		cert, err := pki.ParseCert([]byte(p.Authority))
 		if err != nil {
-			return side{}, err
+			return preflight.Side{}, err
 		}
 		if p.Path.Indirect() {
 			p.Endpoints = nil // its node IPs need not be unique
 		}
-		own.peers = append(own.peers, knownPeer{
-			info: p.realInfo(), state: p.State, since: p.Since, replaceable: replaceable(p, l.Now()),
-			authority:  pki.FingerprintOf(cert),
-			introduced: p.introduces(), byTransit: p.ByTransit(), endpoints: p.Endpoints,
-			declared: p.Declared, aliasIDs: p.aliasIDs(), hub: p.Hub(),
+		own.Peers = append(own.Peers, preflight.KnownPeer{
+			Info: p.RealInfo(), State: p.State, Since: p.Since, Replaceable: records.Replaceable(p, l.Now()),
+			Authority:  pki.FingerprintOf(cert),
+			Introduced: p.Introduces(), ByTransit: p.ByTransit(), Endpoints: p.Endpoints,
+			Declared: p.Declared, AliasIDs: p.AliasIDs(), Hub: p.Hub(),
 		})
 	}
 	return own, nil
 }
 
 // ownAddresses returns a side that has only this cluster's addresses.
-func (l *localCluster) ownAddresses(ctx context.Context) (own side, err error) {
-	own.endpoints, own.exposure = l.ownEndpoints(), l.ownExposure(ctx)
-	own.store, err = l.ownStoreEndpoints(ctx)
-	if e := own.exposure; err != nil && e.PublicNodes > 0 && len(e.LocalStore) > 0 {
+func (l *localCluster) ownAddresses(ctx context.Context) (own preflight.Side, err error) {
+	own.Endpoints, own.Exposure = l.ownEndpoints(), l.ownExposure(ctx)
+	own.Store, err = l.ownStoreEndpoints(ctx)
+	if e := own.Exposure; err != nil && e.PublicNodes > 0 && len(e.LocalStore) > 0 {
 		// peering.storeEndpoints may be public addresses, which etcd's certificate
 		// need not cover on the public path.
-		own.store = e.LocalStore
+		own.Store = e.LocalStore
 		err = nil
 	}
 	return own, err
 }
 
-// ownStoreEndpoints returns up to maxEndpoints endpoints at which peers reach
+// ownStoreEndpoints returns up to hostport.Max endpoints at which peers reach
 // this cluster's etcd.
 func (l *localCluster) ownStoreEndpoints(ctx context.Context) (store []string, err error) {
 	store = l.StoreEndpoints
 	if l.Resolve != nil {
 		store, err = l.Resolve(ctx, store)
 	}
-	return store[:min(len(store), maxEndpoints)], err
+	return store[:min(len(store), hostport.Max)], err
 }
 
-// ownEndpoints returns up to maxEndpoints endpoints at which peers reach this
+// ownEndpoints returns up to hostport.Max endpoints at which peers reach this
 // cluster's API.
 func (l *localCluster) ownEndpoints() []string {
 	endpoints := slices.Clone(l.Endpoints())
-	return endpoints[:min(len(endpoints), maxEndpoints)]
+	return endpoints[:min(len(endpoints), hostport.Max)]
 }
 
 // ownExposure adds the addresses from PublishTransit to the configured ones.
-func (l *localCluster) ownExposure(ctx context.Context) (e Exposure) {
+func (l *localCluster) ownExposure(ctx context.Context) (e preflight.Exposure) {
 	if l.Exposure == nil {
 		return e
 	}
@@ -111,11 +115,11 @@ func (l *localCluster) ownExposure(ctx context.Context) (e Exposure) {
 	for _, list := range []*[]string{&e.LocalStore, &e.PublicStore, &e.PublicEndpoints} {
 		// A peer would reject the whole description, even for the direct path.
 		*list = slices.DeleteFunc(slices.Clone(*list), func(at string) bool {
-			return checkStoreEndpoints([]string{at}) != nil
+			return hostport.CheckStore([]string{at}) != nil
 		})
-		*list = (*list)[:min(len(*list), maxEndpoints)]
+		*list = (*list)[:min(len(*list), hostport.Max)]
 	}
-	e.Nodes = e.Nodes[:min(len(e.Nodes), MaxExposedNodes)]
+	e.Nodes = e.Nodes[:min(len(e.Nodes), preflight.MaxExposedNodes)]
 	return e
 }
 

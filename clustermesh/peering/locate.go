@@ -11,6 +11,13 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"causeway/clustermesh/internal/nodelink"
+	"causeway/clustermesh/peering/internal/hostport"
+	"causeway/clustermesh/peering/internal/peernet"
+	"causeway/clustermesh/peering/internal/rpc"
+	"causeway/clustermesh/peering/peercheck"
+	"causeway/clustermesh/peering/peerstore"
+	"causeway/clustermesh/peering/preflight"
+	"causeway/clustermesh/peering/records"
 	"causeway/internal/validate"
 	"causeway/internal/wait/hedge"
 	"causeway/internal/wait/rtt"
@@ -22,7 +29,7 @@ import (
 // current endpoints, at any of its nodes that they know.
 
 // Locate returns this cluster's current endpoints on the caller's path.
-func (v *server) Locate(ctx context.Context, req *LocateRequest) (*LocateResponse, error) {
+func (v *server) Locate(ctx context.Context, req *rpc.LocateRequest) (*rpc.LocateResponse, error) {
 	p, err := v.caller(ctx)
 	if err != nil {
 		return nil, err
@@ -39,83 +46,85 @@ func (v *server) Locate(ctx context.Context, req *LocateRequest) (*LocateRespons
 		return nil, v.localFailure(err)
 	}
 	// Any node of the peer can make this call, so its addresses are only a hint.
-	if p.Transit != nil && len(except(req.GetTransit(), p.Transit.Addresses)) > 0 {
-		relocate := func(ctx context.Context) error { return v.locator.relocate(ctx, p.Name(), &LocateRequest{}, nil) }
-		timeout := v.network.timeout(p.Name(), joinTimeout, maintenanceTrips)
+	if p.Transit != nil && len(hostport.Except(req.GetTransit(), p.Transit.Addresses)) > 0 {
+		relocate := func(ctx context.Context) error { return v.locator.relocate(ctx, p.Name(), &rpc.LocateRequest{}, nil) }
+		timeout := v.network.Timeout(p.Name(), joinTimeout, maintenanceTrips)
 		if err := v.coalescer.do(ctx, "moved "+p.Name(), timeout, relocate); err != nil {
-			return nil, reject(codes.Unavailable, Refusal_UNKNOWN, "it could not query the new transit addresses: %s",
+			return nil, rpc.Reject(codes.Unavailable, rpc.Refusal_UNKNOWN, "it could not query the new transit addresses: %s",
 				nodelink.Sanitize(err.Error()))
 		}
 	}
 	v.followMove(ctx, p.Peer, req.GetEndpoints())
-	own = own.on(p.Path)
-	return &LocateResponse{
-		StoreEndpoints: own.store, Endpoints: own.endpoints, StoreNames: own.storeNames, Transit: own.exposure.Transit,
+	own = own.On(p.Path)
+	return &rpc.LocateResponse{
+		StoreEndpoints: own.Store, Endpoints: own.Endpoints, StoreNames: own.StoreNames, Transit: own.Exposure.Transit,
 	}, nil
 }
 
 // followMove looks for a direct peer at the endpoints that it announces, if none
 // of them is known. A lone host changes all its addresses at once. Its certificate
 // is verified there as anywhere else.
-func (v *server) followMove(ctx context.Context, p Peer, announced []string) {
-	if p.Path.Indirect() || p.Change != nil || checkEndpoints(announced) != nil ||
-		len(except(announced, p.Endpoints)) < len(announced) {
+func (v *server) followMove(ctx context.Context, p records.Peer, announced []string) {
+	if p.Path.Indirect() || p.Change != nil || hostport.CheckList(announced) != nil ||
+		len(hostport.Except(announced, p.Endpoints)) < len(announced) {
 		return
 	}
-	relocate := func(ctx context.Context) error { return v.locator.relocate(ctx, p.Name(), &LocateRequest{}, announced) }
+	relocate := func(ctx context.Context) error {
+		return v.locator.relocate(ctx, p.Name(), &rpc.LocateRequest{}, announced)
+	}
 	// The caller needs its response even if this fails, and announces them again.
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	go func() { // The coalescer runs one per peer, with a timeout.
 		defer cancel()
-		_ = v.coalescer.do(ctx, "moved "+p.Name(), v.network.timeout(p.Name(), joinTimeout, maintenanceTrips), relocate)
+		_ = v.coalescer.do(ctx, "moved "+p.Name(), v.network.Timeout(p.Name(), joinTimeout, maintenanceTrips), relocate)
 	}()
 	<-ctx.Done()
 }
 
 // locateOther returns another peer's transit addresses, if the caller may know of it.
-func (v *server) locateOther(ctx context.Context, caller Peer, name string) *LocateResponse {
+func (v *server) locateOther(ctx context.Context, caller records.Peer, name string) *rpc.LocateResponse {
 	if validate.Name("cluster", name) != nil {
-		return &LocateResponse{}
+		return &rpc.LocateResponse{}
 	}
-	other, found, _ := v.records.get(ctx, name)
+	other, found, _ := v.records.Get(ctx, name)
 	if !found || other.Transit == nil || !mayIntroduce(caller, other.Peer) {
-		return &LocateResponse{}
+		return &rpc.LocateResponse{}
 	}
-	return &LocateResponse{Transit: other.Transit.Addresses}
+	return &rpc.LocateResponse{Transit: other.Transit.Addresses}
 }
 
 // locator updates the endpoints in peer records.
 type locator struct {
 	*Config
-	records *recordStore
+	records *peerstore.Store
 	client  *peerClient
-	network *network
+	network *peernet.Network
 }
 
 // relocate announces this cluster's addresses in own, and tries hints first.
-func (r *locator) relocate(ctx context.Context, name string, own *LocateRequest, hints []string) error {
-	p, found, err := r.records.get(ctx, name)
-	if err != nil || !found || p.State != Connected {
+func (r *locator) relocate(ctx context.Context, name string, own *rpc.LocateRequest, hints []string) error {
+	p, found, err := r.records.Get(ctx, name)
+	if err != nil || !found || p.State != records.Connected {
 		return err
 	}
 	target := p.Peer
 	target.Endpoints = slices.Concat(hints, p.Endpoints)
 	advertised, err := r.locate(ctx, target, own)
 	if err != nil {
-		if p.Transit != nil && codeOf(err) == codes.OK { // no response at all
+		if p.Transit != nil && rpc.CodeOf(err) == codes.OK { // no response at all
 			err = errors.Join(err, r.locateThroughPeers(ctx, p.Peer))
 		}
 		return err
 	}
-	err = errors.Join(checkStoreEndpoints(advertised.GetStoreEndpoints()), checkEndpoints(advertised.GetEndpoints()),
-		checkOptionalEndpoints(advertised.GetTransit()))
-	if names := len(advertised.GetStoreNames()); p.Path.Indirect() && (names == 0 || names > maxStoreNames) {
+	err = errors.Join(hostport.CheckStore(advertised.GetStoreEndpoints()), hostport.CheckList(advertised.GetEndpoints()),
+		hostport.CheckOptional(advertised.GetTransit()))
+	if names := len(advertised.GetStoreNames()); p.Path.Indirect() && (names == 0 || names > records.MaxStoreNames) {
 		err = fmt.Errorf("it sent %d names for its etcd", names)
 	}
 	if err != nil {
 		return fmt.Errorf("cluster %s advertises invalid endpoints: %w", name, err)
 	}
-	before := string(EncodePeer(p.Peer))
+	before := string(records.EncodePeer(p.Peer))
 	if p.Path.Indirect() {
 		p.StoreNames = withNew(p.StoreNames, advertised.GetStoreNames())
 	}
@@ -124,10 +133,10 @@ func (r *locator) relocate(ctx context.Context, name string, own *LocateRequest,
 	} else if err := r.updateEndpoints(ctx, &p.Peer, advertised); err != nil {
 		return err
 	}
-	if string(EncodePeer(p.Peer)) == before {
+	if string(records.EncodePeer(p.Peer)) == before {
 		return nil
 	}
-	if err := r.records.swap(ctx, p); errors.Is(err, kvstore.ErrConflict) {
+	if err := r.records.Swap(ctx, p); errors.Is(err, kvstore.ErrConflict) {
 		return nil
 	} else if err != nil {
 		return err
@@ -140,14 +149,14 @@ func (r *locator) relocate(ctx context.Context, name string, own *LocateRequest,
 // locateTimeout leaves a Relocate time for its probes, or for asking other peers.
 const locateTimeout = 6 * time.Second
 
-func (r *locator) locate(ctx context.Context, p Peer, req *LocateRequest) (advertised *LocateResponse, err error) {
+func (r *locator) locate(ctx context.Context, p records.Peer, req *rpc.LocateRequest) (advertised *rpc.LocateResponse, err error) {
 	trips := rtt.Request
 	if len(req.GetTransit()) > 0 {
 		trips *= 2 // the peer calls back to confirm new addresses
 	}
-	ctx, cancel := r.network.withTimeout(ctx, p.Name(), locateTimeout, trips)
+	ctx, cancel := r.network.WithTimeout(ctx, p.Name(), locateTimeout, trips)
 	defer cancel()
-	err = r.client.call(ctx, p, func(l *link) (err error) {
+	err = r.client.call(ctx, p, func(l *rpc.Link) (err error) {
 		advertised, err = l.Locate(ctx, req)
 		return err
 	})
@@ -155,24 +164,24 @@ func (r *locator) locate(ctx context.Context, p Peer, req *LocateRequest) (adver
 }
 
 // updateEndpoints updates a record whose endpoints are dialed from here.
-func (r *locator) updateEndpoints(ctx context.Context, p *Peer, advertised *LocateResponse) error {
+func (r *locator) updateEndpoints(ctx context.Context, p *records.Peer, advertised *rpc.LocateResponse) error {
 	pin, err := pinOf(*p)
 	if err != nil {
 		return err
 	}
 	// Probe in parallel: four rounds, each with a dead node, would outlast ctx.
 	var store []string
-	prober := r.network.proberOf(p.Name())
+	prober := r.network.ProberOf(p.Name())
 	var probes sync.WaitGroup
 	probes.Go(func() {
 		store = updatedEndpoints(p.StoreEndpoints, advertised.GetStoreEndpoints(), func(at string) bool {
-			return prober.probeStore(ctx, side{
-				info: p.Cluster, pem: []byte(p.Authority), store: []string{at}, storeNames: p.StoreNames,
+			return prober.ProbeStore(ctx, preflight.Side{
+				Info: p.Cluster, AuthorityPEM: []byte(p.Authority), Store: []string{at}, StoreNames: p.StoreNames,
 			}, discardCheck) == nil
 		})
 	})
 	api := updatedEndpoints(p.Endpoints, advertised.GetEndpoints(), func(at string) bool {
-		conn, err := prober.probe(at, pin.TLS(at, r.Now), discardCheck).open(ctx)
+		conn, err := prober.Probe(at, pin.TLS(at, r.Now), discardCheck).Open(ctx)
 		if err == nil {
 			_ = conn.Close() // nothing was sent
 		}
@@ -184,38 +193,38 @@ func (r *locator) updateEndpoints(ctx context.Context, p *Peer, advertised *Loca
 	return nil
 }
 
-func discardCheck(Check) {}
+func discardCheck(peercheck.Check) {}
 
 // updateTransit updates a transit peer's record. Its etcd and API endpoints are only
 // preferences for its own transit nodes, and need no probes.
-func (r *locator) updateTransit(ctx context.Context, p *Peer, advertised *LocateResponse) {
+func (r *locator) updateTransit(ctx context.Context, p *records.Peer, advertised *rpc.LocateResponse) {
 	p.StoreEndpoints = withNew(p.StoreEndpoints, advertised.GetStoreEndpoints())
-	if len(except(p.Endpoints, advertised.GetEndpoints())) == len(p.Endpoints) { // each agent lists different nodes
+	if len(hostport.Except(p.Endpoints, advertised.GetEndpoints())) == len(p.Endpoints) { // each agent lists different nodes
 		p.Endpoints = advertised.GetEndpoints()
 	}
 	// A new load balancer may not work yet, so keep old addresses while they
 	// respond.
-	stillUp := responsive(except(p.Transit.Addresses, advertised.GetTransit()), func(at string) bool {
-		return r.network.proberOf(p.Name()).probeTransit(ctx, []string{at}, discardCheck) == nil
+	stillUp := responsive(hostport.Except(p.Transit.Addresses, advertised.GetTransit()), func(at string) bool {
+		return r.network.ProberOf(p.Name()).ProbeTransit(ctx, []string{at}, discardCheck) == nil
 	})
 	now := merged(advertised.GetTransit(), stillUp)
-	if len(except(now, p.Transit.Addresses))+len(except(p.Transit.Addresses, now)) > 0 {
+	if len(hostport.Except(now, p.Transit.Addresses))+len(hostport.Except(p.Transit.Addresses, now)) > 0 {
 		p.Transit.Addresses = now
 	}
 }
 
 // locateThroughPeers learns the transit addresses of an unreachable peer from the other
 // peers. A wrong address costs only a failed handshake.
-func (r *locator) locateThroughPeers(ctx context.Context, lost Peer) error {
-	peers, err := r.records.list(ctx)
+func (r *locator) locateThroughPeers(ctx context.Context, lost records.Peer) error {
+	peers, err := r.records.List(ctx)
 	if err != nil {
 		return err
 	}
-	peers = slices.DeleteFunc(peers, func(p Peer) bool { return !mayIntroduce(p, lost) })
-	advertised, ok := hedge.First(ctx, peers, func(ctx context.Context, p Peer) ([]string, bool) {
-		advertised, _ := r.locate(ctx, p, &LocateRequest{Cluster: lost.Name()})
-		fresh := except(advertised.GetTransit(), lost.Transit.Addresses)
-		return fresh[:min(len(fresh), 2)], checkEndpoints(fresh) == nil
+	peers = slices.DeleteFunc(peers, func(p records.Peer) bool { return !mayIntroduce(p, lost) })
+	advertised, ok := hedge.First(ctx, peers, func(ctx context.Context, p records.Peer) ([]string, bool) {
+		advertised, _ := r.locate(ctx, p, &rpc.LocateRequest{Cluster: lost.Name()})
+		fresh := hostport.Except(advertised.GetTransit(), lost.Transit.Addresses)
+		return fresh[:min(len(fresh), 2)], hostport.CheckList(fresh) == nil
 	}, nil)
 	if !ok {
 		return nil
@@ -225,9 +234,9 @@ func (r *locator) locateThroughPeers(ctx context.Context, lost Peer) error {
 
 // addTransit adds addresses to a transit peer's record. If there is no room, they
 // replace the last ones only if they are preferred.
-func (r *locator) addTransit(ctx context.Context, p Peer, addresses []string, preferred bool) error {
+func (r *locator) addTransit(ctx context.Context, p records.Peer, addresses []string, preferred bool) error {
 	r.Log.Info("adding transit addresses of a peer", "peer", p.Name(), "transit", addresses)
-	return r.records.update(ctx, p, func(p *Peer) {
+	return r.records.Update(ctx, p, func(p *records.Peer) {
 		switch t := p.Transit; {
 		case t != nil && preferred:
 			t.Addresses = merged(addresses, t.Addresses)
@@ -240,17 +249,17 @@ func (r *locator) addTransit(ctx context.Context, p Peer, addresses []string, pr
 // withNew returns advertised if it has an item that recorded lacks. A shorter list may
 // only be missing a member that is restarting.
 func withNew(recorded, advertised []string) []string {
-	if len(except(advertised, recorded)) > 0 {
+	if len(hostport.Except(advertised, recorded)) > 0 {
 		return advertised
 	}
 	return recorded
 }
 
 // merged returns first followed by then, without duplicates, up to
-// maxEndpoints.
+// hostport.Max.
 func merged(first, then []string) []string {
-	all := slices.Concat(first, except(then, first))
-	return all[:min(len(all), maxEndpoints)]
+	all := slices.Concat(first, hostport.Except(then, first))
+	return all[:min(len(all), hostport.Max)]
 }
 
 // updatedEndpoints returns a record's new endpoints. The list changes only if a recorded
@@ -258,7 +267,7 @@ func merged(first, then []string) []string {
 // certificate. Nodes that report different lists therefore do not make it flap,
 // and a peer cannot supply another party's address.
 func updatedEndpoints(recorded, advertised []string, responds func(endpoint string) bool) []string {
-	fresh := except(slices.Compact(slices.Sorted(slices.Values(advertised))), recorded)
+	fresh := hostport.Except(slices.Compact(slices.Sorted(slices.Values(advertised))), recorded)
 	if len(fresh) == 0 {
 		return recorded
 	}
@@ -271,9 +280,9 @@ func updatedEndpoints(recorded, advertised []string, responds func(endpoint stri
 		return recorded
 	}
 	// An unresponsive endpoint that is still advertised may just be restarting.
-	restarting := except(except(recorded, up), except(recorded, advertised))
+	restarting := hostport.Except(hostport.Except(recorded, up), hostport.Except(recorded, advertised))
 	all := slices.Concat(up, fresh, restarting)
-	return all[:min(len(all), maxEndpoints)]
+	return all[:min(len(all), hostport.Max)]
 }
 
 // responsive probes all endpoints concurrently, and returns those that respond.
@@ -288,9 +297,5 @@ func responsive(endpoints []string, responds func(string) bool) []string {
 		})
 	}
 	probes.Wait()
-	return except(up, []string{""})
-}
-
-func except(all, not []string) []string {
-	return slices.DeleteFunc(slices.Clone(all), func(s string) bool { return slices.Contains(not, s) })
+	return hostport.Except(up, []string{""})
 }

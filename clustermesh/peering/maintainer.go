@@ -5,6 +5,9 @@ import (
 	"errors"
 
 	"causeway/clustermesh/gossip"
+	"causeway/clustermesh/peering/internal/rpc"
+	"causeway/clustermesh/peering/peerstore"
+	"causeway/clustermesh/peering/records"
 )
 
 // recordMaintainer is the maintainer of a process that has the CA key, and writes
@@ -13,7 +16,7 @@ import (
 type recordMaintainer struct {
 	*Config
 	node    nodeAccess
-	records *recordStore
+	records *peerstore.Store
 	client  *peerClient
 	locator *locator
 	paths   *pathChanger
@@ -29,7 +32,7 @@ func (m *recordMaintainer) relocate(ctx context.Context, name string) error {
 	if !idle {
 		return unsettled // the peer would describe its endpoints for either path
 	}
-	own := &LocateRequest{}
+	own := &rpc.LocateRequest{}
 	// Without an agent, a CA holder can still query the peer's endpoints.
 	if local, err := m.node.describe(ctx); err == nil {
 		own.Transit, own.Endpoints = local.ownTransit(), local.ownEndpoints()
@@ -37,8 +40,8 @@ func (m *recordMaintainer) relocate(ctx context.Context, name string) error {
 	return errors.Join(unsettled, m.locator.relocate(ctx, name, own, nil))
 }
 
-func (m *recordMaintainer) restore(ctx context.Context, peers []Peer) error {
-	return m.records.restore(ctx, peers)
+func (m *recordMaintainer) restore(ctx context.Context, peers []records.Peer) error {
+	return m.records.Restore(ctx, peers)
 }
 
 func (m *recordMaintainer) changeKeys(ctx context.Context, change gossip.KeyChange) error {
@@ -53,19 +56,19 @@ func (*recordMaintainer) problems() []string { return nil }
 
 // handleRejection revokes the access of a peer that has disconnected this cluster. If
 // that fails, the next request to the peer tries again.
-func (m *recordMaintainer) handleRejection(ctx context.Context, p Peer, result error) {
-	if !errors.Is(result, ErrLeft) {
+func (m *recordMaintainer) handleRejection(ctx context.Context, p records.Peer, result error) {
+	if !errors.Is(result, records.ErrLeft) {
 		return
 	}
-	now, found, err := m.records.get(ctx, p.Name())
-	if err != nil || !found || now.State == Left || now.User != p.User {
+	now, found, err := m.records.Get(ctx, p.Name())
+	if err != nil || !found || now.State == records.Left || now.User != p.User {
 		return // the record may belong to a newer connection
 	}
-	if err := m.records.markLeft(ctx, now); err != nil {
+	if err := m.records.MarkLeft(ctx, now); err != nil {
 		m.Log.Warn("failed to record that a peer disconnected this cluster", "cluster", p.Name(), "error", err)
 	}
 }
 
-func (m *recordMaintainer) restoreIntent(ctx context.Context, i storedIntent) (accepted bool, err error) {
-	return m.records.restoreIntent(ctx, i)
+func (m *recordMaintainer) restoreIntent(ctx context.Context, i peerstore.StoredIntent) (accepted bool, err error) {
+	return m.records.RestoreIntent(ctx, i)
 }

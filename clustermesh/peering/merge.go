@@ -11,6 +11,11 @@ import (
 	"time"
 
 	"causeway/clustermesh/internal/nodelink"
+	"causeway/clustermesh/peering/internal/mergeplan"
+	"causeway/clustermesh/peering/internal/rpc"
+	"causeway/clustermesh/peering/peerstore"
+	"causeway/clustermesh/peering/preflight"
+	"causeway/clustermesh/peering/records"
 	"causeway/internal/validate"
 	"causeway/internal/wait"
 )
@@ -36,7 +41,7 @@ const mergePatience = 45 * time.Second
 type merger struct {
 	*Config
 	node      nodeAccess
-	records   *recordStore
+	records   *peerstore.Store
 	client    *peerClient
 	rings     *ringUpdater
 	connector *connector
@@ -45,7 +50,7 @@ type merger struct {
 
 // merge is the state of a connect's merge.
 type merge struct {
-	mergePlan
+	mergeplan.Plan
 	hold *surveyHold
 }
 
@@ -53,13 +58,13 @@ func newMergeID() string { return strings.ToLower(rand.Text()) }
 
 // prepareMerge locks both meshes and sets c.merge, or returns their conflicts.
 func (c *connect) prepareMerge(ctx context.Context) error {
-	c.info(StageMerge, "checking the clusters in the meshes of %s and %s", c.own.info.Name, c.token.Cluster)
+	c.info(StageMerge, "checking the clusters in the meshes of %s and %s", c.own.Info.Name, c.token.Cluster)
 	for began, told := time.Now(), false; ; told = true {
-		c.own.mergeID = newMergeID()
+		c.own.MergeID = newMergeID()
 		hold := newSurveyHold(ctx)
 		ours, theirs, err := c.surveyBoth(hold)
 		if err == nil {
-			plan, all := planMerge(ours, theirs, c.own.path.path().Indirect())
+			plan, all := mergeplan.New(ours, theirs, c.own.Path.Path().Indirect())
 			if len(all) > 0 {
 				hold.release()
 				return &ConflictError{Cluster: c.token.Cluster, Conflicts: all}
@@ -78,12 +83,12 @@ func (c *connect) prepareMerge(ctx context.Context) error {
 	}
 }
 
-func (c *connect) surveyBoth(h *surveyHold) (ours, theirs mesh, err error) {
-	request := func(other side) *SurveyRequest {
-		req := &SurveyRequest{MergeId: c.own.mergeID, Isolated: c.isolated}
-		for _, k := range other.circle() {
+func (c *connect) surveyBoth(h *surveyHold) (ours, theirs mergeplan.Mesh, err error) {
+	request := func(other preflight.Side) *rpc.SurveyRequest {
+		req := &rpc.SurveyRequest{MergeId: c.own.MergeID, Isolated: c.isolated}
+		for _, k := range other.Circle() {
 			if !c.isolated {
-				req.Newcomers = append(req.Newcomers, clusterMessage(k.info))
+				req.Newcomers = append(req.Newcomers, preflight.ClusterMessage(k.Info))
 			}
 		}
 		return req
@@ -93,8 +98,8 @@ func (c *connect) surveyBoth(h *surveyHold) (ours, theirs mesh, err error) {
 			return err
 		}
 		req := request(c.own)
-		req.Token, req.Joiner = c.credential(), c.own.message()
-		theirs, err = collect(func(found func(*Member) error) error { return requestSurvey(h.ctx, c.link, req, found) })
+		req.Token, req.Joiner = c.credential(), c.own.Message()
+		theirs, err = mergeplan.Collect(func(found func(*rpc.Member) error) error { return requestSurvey(h.ctx, c.link, req, found) })
 		return err
 	})
 	return ours, theirs, err
@@ -103,32 +108,32 @@ func (c *connect) surveyBoth(h *surveyHold) (ours, theirs mesh, err error) {
 // planMerge reports the changes to the two meshes.
 func (c *connect) planMerge() {
 	m := c.merge
-	if m.follower != "" {
-		switching := m.ours
-		if m.follower != c.own.info.Name {
-			switching = m.theirs
+	if m.Follower != "" {
+		switching := m.Ours
+		if m.Follower != c.own.Info.Name {
+			switching = m.Theirs
 		}
 		var names []string
 		for _, member := range switching {
-			names = append(names, member.name)
+			names = append(names, member.Name)
 		}
 		slices.Sort(names)
 		c.notice(StagePlan, "%s will switch to the gossip keys of the other mesh", strings.Join(names, ", "))
 	}
 	if c.isolated {
 		c.notice(StagePlan, "the connection is isolated, so the other clusters of the two meshes stay unconnected")
-	} else if len(m.pairs) > 0 {
-		c.notice(StagePlan, "the meshes will be merged by also connecting %s", formatPairs(m.pairs))
+	} else if len(m.Pairs) > 0 {
+		c.notice(StagePlan, "the meshes will be merged by also connecting %s", formatPairs(m.Pairs))
 	}
-	for _, member := range slices.Concat(m.ours, m.theirs) {
-		if member.unreachable != "" {
+	for _, member := range slices.Concat(m.Ours, m.Theirs) {
+		if member.Unreachable != "" {
 			c.notice(StagePlan, "cluster %s does not respond, so it was not checked for all conflicts: %s",
-				member.name, member.unreachable)
+				member.Name, member.Unreachable)
 		}
 	}
 }
 
-func formatPairs(pairs []pair) string {
+func formatPairs(pairs []mergeplan.Pair) string {
 	const shown = 12
 	var texts []string
 	for _, p := range pairs[:min(len(pairs), shown)] {
@@ -143,7 +148,7 @@ func formatPairs(pairs []pair) string {
 // joinMeshes is join for a merge.
 func (c *connect) joinMeshes(ctx context.Context) error {
 	defer c.merge.hold.release() // the joining record keeps other merges waiting
-	if follower := c.merge.follower; follower != "" {
+	if follower := c.merge.Follower; follower != "" {
 		pending, err := c.shareKeys()
 		if err != nil {
 			return err
@@ -158,10 +163,10 @@ func (c *connect) joinMeshes(ctx context.Context) error {
 	if err := c.lock.refresh(ctx); err != nil {
 		return err
 	}
-	if len(c.merge.pairs) > 0 {
+	if len(c.merge.Pairs) > 0 {
 		key := mergePairsPrefix + c.token.Cluster
 		c.undo.add(func(ctx context.Context) error { return c.local.Store.Delete(ctx, key) })
-		r := mergeRecord{Peer: c.token.Cluster, Since: c.local.Now().UTC(), Pairs: c.merge.pairs}
+		r := mergeRecord{Peer: c.token.Cluster, Since: c.local.Now().UTC(), Pairs: c.merge.Pairs}
 		if err := c.connector.merger.save(ctx, key, r); err != nil {
 			return err
 		}
@@ -171,32 +176,32 @@ func (c *connect) joinMeshes(ctx context.Context) error {
 
 // finishMerge connects the remaining pairs.
 func (c *connect) finishMerge(ctx context.Context) error {
-	if len(c.merge.pairs) == 0 {
+	if len(c.merge.Pairs) == 0 {
 		return nil
 	}
 	merger := c.connector.merger
 	key := mergePairsPrefix + c.token.Cluster
 	// The issuer comes first, so that its description is found.
-	err := merger.connectPairs(ctx, key, slices.Concat(c.merge.theirs, c.merge.ours), c.lock, c.progress)
+	err := merger.connectPairs(ctx, key, slices.Concat(c.merge.Theirs, c.merge.Ours), c.lock, c.progress)
 	if err != nil {
 		merger.postpone(ctx, key, err, 0)
 		return fmt.Errorf("connected with %s, but the merge is unfinished, and continues in the background "+
 			"(see clustermesh status): %w", c.token.Cluster, err)
 	}
-	c.info(StageMerge, "merged the meshes of %s and %s", c.own.info.Name, c.token.Cluster)
+	c.info(StageMerge, "merged the meshes of %s and %s", c.own.Info.Name, c.token.Cluster)
 	return nil
 }
 
 // unreachableError means that a merge waits for a cluster.
 type unreachableError struct{ error }
 
-func errUnreachable(c member) error {
-	return unreachableError{fmt.Errorf("cluster %s does not respond: %s", c.name, c.unreachable)}
+func errUnreachable(c mergeplan.Member) error {
+	return unreachableError{fmt.Errorf("cluster %s does not respond: %s", c.Name, c.Unreachable)}
 }
 
 // connectPairs tries each pair of a record once, and removes those that need no
 // further attempt. The caller holds lock.
-func (m *merger) connectPairs(ctx context.Context, key string, all mesh, lock *connectLock, p progress) error {
+func (m *merger) connectPairs(ctx context.Context, key string, all mergeplan.Mesh, lock *connectLock, p progress) error {
 	r, _, found, err := m.load(ctx, key)
 	if !found {
 		return err
@@ -223,7 +228,7 @@ func (m *merger) connectPairs(ctx context.Context, key string, all mesh, lock *c
 			continue
 		}
 		err := m.update(ctx, key, func(r *mergeRecord) {
-			r.Pairs = slices.DeleteFunc(r.Pairs, func(p pair) bool { return p == next })
+			r.Pairs = slices.DeleteFunc(r.Pairs, func(p mergeplan.Pair) bool { return p == next })
 		})
 		if err != nil {
 			return err
@@ -240,15 +245,15 @@ func (m *merger) connectPairs(ctx context.Context, key string, all mesh, lock *c
 }
 
 // blocks returns why a pair of the merge with peer cannot be tried now, or nil.
-func blocks(m mesh, peer string, p pair) error {
+func blocks(m mergeplan.Mesh, peer string, p mergeplan.Pair) error {
 	for _, name := range []string{peer, p.From, p.To} {
-		if c, _ := m.find(name); c.unreachable != "" {
+		if c, _ := m.Find(name); c.Unreachable != "" {
 			return errUnreachable(c)
 		}
 	}
 	// An introduction would skip the pair, although that connect may still fail.
-	if from, _ := m.find(p.From); from.side != nil {
-		if k, found := from.side.peer(p.To); found && k.state == Joining && !k.replaceable {
+	if from, _ := m.Find(p.From); from.Side != nil {
+		if k, found := from.Side.Peer(p.To); found && k.State == records.Joining && !k.Replaceable {
 			return unreachableError{fmt.Errorf("cluster %s is being connected with %s", p.From, p.To)}
 		}
 	}
@@ -257,7 +262,7 @@ func blocks(m mesh, peer string, p pair) error {
 
 // connectPair connects two clusters through the connection with peer. It does
 // nothing if they are connected, or if one has left its mesh.
-func (m *merger) connectPair(ctx context.Context, peer string, next pair, all mesh, p progress) error {
+func (m *merger) connectPair(ctx context.Context, peer string, next mergeplan.Pair, all mergeplan.Mesh, p progress) error {
 	ctx, cancel := context.WithTimeout(ctx, meetTimeout) // which ends before the lock does
 	defer cancel()
 	local, err := m.node.describe(ctx)
@@ -268,41 +273,41 @@ func (m *merger) connectPair(ctx context.Context, peer string, next pair, all me
 	if by.own, err = local.side(ctx); err != nil {
 		return err
 	}
-	to, introduced := by.own.peer(peer)
-	introduced = introduced && to.introduced
+	to, introduced := by.own.Peer(peer)
+	introduced = introduced && to.Introduced
 	if introduced && next.To != peer {
-		other, _ := all.find(peer)
-		if other.side == nil {
+		other, _ := all.Find(peer)
+		if other.Side == nil {
 			return fmt.Errorf("cluster %s did not list its peers", peer)
 		}
-		to, introduced = other.side.peer(next.To)
+		to, introduced = other.Side.Peer(next.To)
 	}
 	via := next.From
 	if via == m.Self.Cluster {
 		via = peer
 	}
-	record, found, err := m.records.get(ctx, via)
-	if err != nil || !introduced || !to.introduced || !found || !record.introduces() {
+	record, found, err := m.records.Get(ctx, via)
+	if err != nil || !introduced || !to.Introduced || !found || !record.Introduces() {
 		return err
 	}
 	by.peer = record.Peer
 	if next.From == m.Self.Cluster {
-		if here, _ := by.own.peer(next.To); here.state == Connected && by.own.hasPeer(to) {
+		if here, _ := by.own.Peer(next.To); here.State == records.Connected && by.own.HasPeer(to) {
 			return nil
 		}
 		return by.connectIntroduced(ctx, to)
 	}
-	req := &MeetPeersRequest{Peers: []*Known{to.message()}}
+	req := &rpc.MeetPeersRequest{Peers: []*rpc.Known{to.Message()}}
 	if next.To != peer {
 		req.Via = peer // this cluster may have no path to the other
 	}
-	err = m.client.call(ctx, by.peer, func(l *link) error {
-		events, err := NewPathsClient(l.GRPC).MeetPeers(ctx, req)
+	err = m.client.call(ctx, by.peer, func(l *rpc.Link) error {
+		events, err := rpc.NewPathsClient(l.GRPC).MeetPeers(ctx, req)
 		return receiveMeet(events, err, func(text string) {
 			p.report(Event{Stage: StageMerge, Peer: peer, Text: fmt.Sprintf("in %s: %s", via, text), Notice: true})
 		})
 	})
-	if errors.Is(err, ErrLeft) {
+	if errors.Is(err, records.ErrLeft) {
 		return nil
 	}
 	return err
@@ -313,7 +318,7 @@ func (by *introduction) introduceVia(ctx context.Context, name string) {
 	if validate.Name("cluster", name) != nil {
 		return
 	}
-	if p, found, _ := by.records.get(ctx, name); found && mayIntroduce(by.peer, p.Peer) {
+	if p, found, _ := by.records.Get(ctx, name); found && mayIntroduce(by.peer, p.Peer) {
 		by.peer = p.Peer
 	}
 }

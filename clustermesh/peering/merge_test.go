@@ -15,6 +15,11 @@ import (
 	"time"
 
 	"causeway/clustermesh/gossip"
+	"causeway/clustermesh/peering/internal/mergeplan"
+	"causeway/clustermesh/peering/internal/peeringtest"
+	"causeway/clustermesh/peering/internal/rpc"
+	"causeway/clustermesh/peering/records"
+	"causeway/clustermesh/peering/tokens"
 	"causeway/identity"
 	"causeway/internal/dev/testenv"
 	"causeway/internal/scope"
@@ -91,7 +96,7 @@ func (m *meshCluster) joins(to *meshCluster) {
 }
 
 func (m *meshCluster) tryJoin(to *meshCluster, o ConnectOptions) (*events, error) {
-	return m.base.connect(to.base.token(TokenOptions{}), o)
+	return m.base.connect(to.base.token(tokens.Options{}), o)
 }
 
 func (m *meshCluster) gossipKeys() [][]byte {
@@ -101,9 +106,9 @@ func (m *meshCluster) gossipKeys() [][]byte {
 }
 
 func (m *meshCluster) connectedWith(other *meshCluster) bool {
-	entry, _ := m.store.Get(context.Background(), PeerKey(other.info.Name))
-	p, err := DecodePeer(entry.Key, entry.Value)
-	return err == nil && p.State == Connected && p.pinnedCA() == other.base.authority.Fingerprint()
+	entry, _ := m.store.Get(context.Background(), records.PeerKey(other.info.Name))
+	p, err := records.DecodePeer(entry.Key, entry.Value)
+	return err == nil && p.State == records.Connected && p.PinnedCA() == other.base.authority.Fingerprint()
 }
 
 func (w *meshWorld) setInstall(m *meshCluster, install func(now, next [][]byte) error) {
@@ -232,7 +237,7 @@ func TestIsolatedMergeLinksOnePair(t *testing.T) {
 	for name, byToken := range map[string]bool{"by the token": true, "by the joiner": false} {
 		t.Run(name, func(t *testing.T) {
 			w, a, b, c, d := twoMeshes(t)
-			mustGet[*events](t)(b.connect(c.token(TokenOptions{Isolated: byToken}), ConnectOptions{Isolated: !byToken}))
+			mustGet[*events](t)(b.connect(c.token(tokens.Options{Isolated: byToken}), ConnectOptions{Isolated: !byToken}))
 			w.want("ab bc cd")
 			a.joins(d) // The meshes already share their keys.
 			w.want(fullMeshOfFour)
@@ -249,11 +254,11 @@ func TestMergeHidesClustersFromAScopedPeer(t *testing.T) {
 	secret.joins(c)
 	mustGet[*events](t)(a.tryJoin(c, ConnectOptions{Isolated: true}))
 	w.want("ac ab csecret")
-	must(t, c.records.update(t.Context(), c.peer("a"), func(p *Peer) { p.Scope.Export = scope.None() }))
+	must(t, c.records.Update(t.Context(), c.peer("a"), func(p *records.Peer) { p.Scope.Export = scope.None() }))
 	h := newSurveyHold(t.Context())
 	defer h.release()
-	all := mustGet[mesh](t)(a.merger.surveyMesh(h, &SurveyRequest{}))
-	if _, named := all.find("secret"); named || len(all) != 4 {
+	all := mustGet[mergeplan.Mesh](t)(a.merger.surveyMesh(h, &rpc.SurveyRequest{}))
+	if _, named := all.Find("secret"); named || len(all) != 4 {
 		t.Errorf("the survey found %+v", all)
 	}
 }
@@ -285,7 +290,7 @@ func TestClusterWithPeersUsesTheTokenOfOneWithout(t *testing.T) {
 // None of these conflicts involves the two clusters that run the connect.
 func TestMergeFindsConflictsBeforeAnyChange(t *testing.T) {
 	likeD := func(m *meshCluster) {
-		d := sampleInfo("d", 4)
+		d := peeringtest.Cluster("d", 4)
 		m.info.PodCIDRs = d.PodCIDRs
 		m.info.ServiceCIDRs = d.ServiceCIDRs
 	}
@@ -368,7 +373,7 @@ func TestMergeNeedsOneMeshWithAllClustersUp(t *testing.T) {
 	a.stopHolder()
 	d.stopHolder()
 	verify := w.unchanged()
-	token := c.token(TokenOptions{})
+	token := c.token(tokens.Options{})
 	_, err := b.connect(token, ConnectOptions{})
 	wantError(t, err, "each has a cluster that does not respond", "wait for one of them")
 	verify()
@@ -386,7 +391,7 @@ func TestMergeRollsBackKeysThatAClusterDoesNotAccept(t *testing.T) {
 		return nil
 	})
 	verify := w.unchanged()
-	token := c.token(TokenOptions{})
+	token := c.token(tokens.Options{})
 	_, err := b.connect(token, ConnectOptions{})
 	wantError(t, err, "the mesh of b keeps its gossip keys", errNodeLags.Error())
 	verify()
@@ -411,7 +416,7 @@ func TestInterruptedKeySwitchResumes(t *testing.T) {
 		}
 		return nil
 	})
-	token := c.token(TokenOptions{})
+	token := c.token(tokens.Options{})
 	if err := b.Connect(ctx, token, ConnectOptions{}, func(Event) {}); err == nil {
 		t.Fatal("the connect succeeded")
 	}
@@ -433,7 +438,7 @@ func TestMergeWaitsForTheJoinersOwnKeys(t *testing.T) {
 		}
 		return nil
 	})
-	token := c.token(TokenOptions{})
+	token := c.token(tokens.Options{})
 	_, err := b.connect(token, ConnectOptions{})
 	wantError(t, err, "clusters b and c do not use the same gossip keys yet")
 	w.setInstall(b, nil)
@@ -447,7 +452,7 @@ func TestConcurrentMergesInOppositeDirections(t *testing.T) {
 	testenv.Release(t, testenv.Mesh)
 	w, a, b, c, d := twoMeshes(t)
 	var connects sync.WaitGroup
-	for joiner, token := range map[*meshCluster]string{a: c.token(TokenOptions{}), d: b.token(TokenOptions{})} {
+	for joiner, token := range map[*meshCluster]string{a: c.token(tokens.Options{}), d: b.token(tokens.Options{})} {
 		connects.Go(func() {
 			if e, err := joiner.connect(token, ConnectOptions{Isolated: true}); err != nil {
 				t.Errorf("%v\n%s", err, e)

@@ -11,6 +11,9 @@ import (
 
 	"causeway/clustermesh/gossip"
 	"causeway/clustermesh/internal/nodelink"
+	"causeway/clustermesh/peering/gossipkeys"
+	"causeway/clustermesh/peering/internal/mergeplan"
+	"causeway/clustermesh/peering/internal/rpc"
 	"causeway/internal/wait/rtt"
 )
 
@@ -76,11 +79,11 @@ func (m *merger) switchKeys(
 	}
 	added := keysExcept(keys, ring.Keys)
 	old := keysExcept(ring.Keys, keys)
-	if n := len(ring.Keys) + len(added); n > maxRingKeys {
+	if n := len(ring.Keys) + len(added); n > gossipkeys.MaxKeys {
 		return "", fmt.Errorf("the two meshes have %d gossip keys, and the limit is %d: "+
-			"remove unused ones with clustermesh keyring remove", n, maxRingKeys)
+			"remove unused ones with clustermesh keyring remove", n, gossipkeys.MaxKeys)
 	}
-	if err := m.rings.distribute(ctx, &KeyringRequest{}); err != nil {
+	if err := m.rings.distribute(ctx, &rpc.KeyringRequest{}); err != nil {
 		return "", fmt.Errorf("no gossip key was changed: %w", err)
 	}
 	ring.At = max(ring.At, after)
@@ -111,7 +114,7 @@ func (m *merger) switchKeys(
 func (m *merger) spread(ctx context.Context, ring *gossip.Ring, keys [][]byte) error {
 	ring.At = max(ring.At+1, uint64(time.Now().UnixMilli()))
 	ring.Keys = keys
-	return m.rings.distribute(ctx, &KeyringRequest{At: ring.At, Keys: keys})
+	return m.rings.distribute(ctx, &rpc.KeyringRequest{At: ring.At, Keys: keys})
 }
 
 // retire takes the last steps of a switch or a rollback, and updates its record.
@@ -126,14 +129,14 @@ func (m *merger) retire(ctx context.Context, ring gossip.Ring, steps [][][]byte)
 }
 
 // resumeKeys finishes a switch or a rollback, if all clusters respond.
-func (m *merger) resumeKeys(ctx context.Context, all mesh) error {
-	if c, down := all.down(); down {
+func (m *merger) resumeKeys(ctx context.Context, all mergeplan.Mesh) error {
+	if c, down := all.Down(); down {
 		return errUnreachable(c)
 	}
 	h := newSurveyHold(ctx)
 	defer h.release()
 	err := h.within(func() (err error) {
-		all, err = m.surveyMesh(h, &SurveyRequest{MergeId: newMergeID(), Isolated: true})
+		all, err = m.surveyMesh(h, &rpc.SurveyRequest{MergeId: newMergeID(), Isolated: true})
 		return err
 	})
 	if err != nil {
@@ -153,44 +156,44 @@ func (m *merger) resumeKeys(ctx context.Context, all mesh) error {
 	if err != nil {
 		return err
 	}
-	ring.At = max(ring.At, all.ringAt())
+	ring.At = max(ring.At, all.RingAt())
 	return m.retire(ctx, ring, retireSteps(ring.Keys, r))
 }
 
 // ShareKeys returns this mesh's gossip keys, or switches it to the caller's.
-func (s mergesServer) ShareKeys(ctx context.Context, req *ShareKeysRequest) (*ShareKeysResponse, error) {
+func (s mergesServer) ShareKeys(ctx context.Context, req *rpc.ShareKeysRequest) (*rpc.ShareKeysResponse, error) {
 	v := s.v
 	t, local, joiner, _, err := v.authenticateJoiner(ctx, req.GetToken(), req.GetJoiner())
 	if err != nil {
 		return nil, err
 	}
-	if lock, err := v.Store.Get(ctx, mergeLockKey); err != nil || string(lock.Value) != joiner.mergeID {
-		return nil, reject(codes.FailedPrecondition, Refusal_UNKNOWN, "it is not locked for this merge; try again")
+	if lock, err := v.Store.Get(ctx, mergeLockKey); err != nil || string(lock.Value) != joiner.MergeID {
+		return nil, rpc.Reject(codes.FailedPrecondition, rpc.Refusal_UNKNOWN, "it is not locked for this merge; try again")
 	}
-	if (len(req.GetKeys()) > 0 && checkKeys(req.GetKeys()) != nil) || checkRingTime(req.GetAfter()) != nil {
-		return nil, reject(codes.InvalidArgument, Refusal_UNKNOWN, "the gossip keys are invalid")
+	if (len(req.GetKeys()) > 0 && gossipkeys.Check(req.GetKeys()) != nil) || gossipkeys.CheckTime(req.GetAfter()) != nil {
+		return nil, rpc.Reject(codes.InvalidArgument, rpc.Refusal_UNKNOWN, "the gossip keys are invalid")
 	}
 	// The token stays valid, so that an interrupted connect can be repeated, but only
 	// for the cluster that knows the keys.
-	if err := v.tokens.reserve(ctx, t.foundToken, joiner.info.Name, joiner.authority); err != nil {
+	if err := v.tokens.Reserve(ctx, t.Found, joiner.Info.Name, joiner.Authority); err != nil {
 		return nil, v.localFailure(err)
 	}
-	v.Log.Info("sharing gossip keys with another mesh", "cluster", joiner.info.Name, "token", t.ID)
+	v.Log.Info("sharing gossip keys with another mesh", "cluster", joiner.Info.Name, "token", t.ID)
 	if len(req.GetKeys()) == 0 {
 		ring, err := v.merger.currentRing(ctx, local)
 		if err != nil {
 			return nil, v.localFailure(err)
 		}
-		return &ShareKeysResponse{Keys: ring.Keys}, nil
+		return &rpc.ShareKeysResponse{Keys: ring.Keys}, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, switchTimeout)
 	defer cancel()
-	pending, err := v.merger.switchKeys(ctx, local, joiner.info.Name, req.GetKeys(), req.GetAfter())
+	pending, err := v.merger.switchKeys(ctx, local, joiner.Info.Name, req.GetKeys(), req.GetAfter())
 	if err != nil {
-		v.Log.Warn("failed to switch to the gossip keys of another mesh", "cluster", joiner.info.Name, "error", err)
-		return nil, reject(codes.FailedPrecondition, Refusal_UNKNOWN, "%s", shownTo(t.Scope.Limited(), err.Error()))
+		v.Log.Warn("failed to switch to the gossip keys of another mesh", "cluster", joiner.Info.Name, "error", err)
+		return nil, rpc.Reject(codes.FailedPrecondition, rpc.Refusal_UNKNOWN, "%s", shownTo(t.Scope.Limited(), err.Error()))
 	}
-	return &ShareKeysResponse{Pending: shownTo(t.Scope.Limited(), pending)}, nil
+	return &rpc.ShareKeysResponse{Pending: shownTo(t.Scope.Limited(), pending)}, nil
 }
 
 // shareKeys gives both meshes the keys that the plan has chosen.
@@ -199,21 +202,21 @@ func (c *connect) shareKeys() (pending string, err error) {
 	merger := c.connector.merger
 	ctx, cancel := c.withTimeout(plan.hold.ctx, switchTimeout, rtt.Request)
 	defer cancel()
-	req := &ShareKeysRequest{
-		Token: c.credential(), Joiner: c.own.message(), After: max(plan.ours.ringAt(), plan.theirs.ringAt()),
+	req := &rpc.ShareKeysRequest{
+		Token: c.credential(), Joiner: c.own.Message(), After: max(plan.Ours.RingAt(), plan.Theirs.RingAt()),
 	}
-	if plan.follower != c.own.info.Name {
+	if plan.Follower != c.own.Info.Name {
 		ring, err := merger.currentRing(ctx, c.local)
 		if err != nil {
 			return "", err
 		}
 		req.Keys = ring.Keys
 	}
-	resp, err := NewMergesClient(c.link.GRPC).ShareKeys(ctx, req)
+	resp, err := rpc.NewMergesClient(c.link.GRPC).ShareKeys(ctx, req)
 	if err != nil || len(req.Keys) > 0 {
-		return nodelink.Sanitize(resp.GetPending()), fromPeer(c.token.Cluster, err)
+		return nodelink.Sanitize(resp.GetPending()), rpc.FromPeer(c.token.Cluster, err)
 	}
-	if err := checkKeys(resp.GetKeys()); err != nil {
+	if err := gossipkeys.Check(resp.GetKeys()); err != nil {
 		return "", fmt.Errorf("cluster %s: %w", c.token.Cluster, err)
 	}
 	return merger.switchKeys(ctx, c.local, c.token.Cluster, resp.GetKeys(), req.After)

@@ -8,6 +8,8 @@ import (
 
 	"google.golang.org/grpc/codes"
 
+	"causeway/clustermesh/peering/internal/rpc"
+	"causeway/clustermesh/peering/preflight"
 	"causeway/internal/wait"
 	"causeway/kvstore"
 )
@@ -48,9 +50,9 @@ func awaitUnlocked(
 
 // awaitOtherMerge is the issuer's awaitUnlocked. Join calls it before it reads the
 // gossip keys, which the merge may change.
-func (v *server) awaitOtherMerge(ctx context.Context, req *JoinRequest) (unlocked kvstore.Condition, err error) {
+func (v *server) awaitOtherMerge(ctx context.Context, req *rpc.JoinRequest) (unlocked kvstore.Condition, err error) {
 	joiner := req.GetJoiner()
-	if joiner.GetProtocol() != Protocol {
+	if joiner.GetProtocol() != preflight.Protocol {
 		return unlocked, nil // Join rejects it
 	}
 	if _, err := v.authenticateToken(ctx, req.GetToken(), joiner.GetCluster().GetName()); err != nil {
@@ -59,7 +61,7 @@ func (v *server) awaitOtherMerge(ctx context.Context, req *JoinRequest) (unlocke
 	unlocked, err = awaitUnlocked(ctx, v.Config, joiner.GetMergeId(), mergeLockWait)
 	switch {
 	case isBusy(err):
-		return unlocked, reject(codes.Aborted, Refusal_UNKNOWN, "%s", err)
+		return unlocked, rpc.Reject(codes.Aborted, rpc.Refusal_UNKNOWN, "%s", err)
 	case err != nil:
 		return unlocked, v.localFailure(err)
 	}
@@ -69,8 +71,8 @@ func (v *server) awaitOtherMerge(ctx context.Context, req *JoinRequest) (unlocke
 // awaitOtherMerge is the joiner's awaitUnlocked. It also updates the joiner's
 // description, because any merge may have changed its keys and peers since preflight.
 func (c *connect) awaitOtherMerge(ctx context.Context) error {
-	_, err := awaitUnlocked(ctx, c.local.Config, c.own.mergeID, mergePatience)
-	if err != nil || len(c.own.peers) == 0 {
+	_, err := awaitUnlocked(ctx, c.local.Config, c.own.MergeID, mergePatience)
+	if err != nil || len(c.own.Peers) == 0 {
 		return err
 	}
 	local, err := c.connector.node.describe(ctx)
@@ -80,8 +82,8 @@ func (c *connect) awaitOtherMerge(ctx context.Context) error {
 	own, err := local.side(ctx)
 	if err == nil {
 		c.local = local
-		c.own.ring = own.ring
-		c.own.peers = own.peers
+		c.own.Ring = own.Ring
+		c.own.Peers = own.Peers
 	}
 	return err
 }

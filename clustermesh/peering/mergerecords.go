@@ -12,6 +12,9 @@ import (
 	"time"
 
 	"causeway/clustermesh/internal/nodelink"
+	"causeway/clustermesh/peering/internal/mergeplan"
+	"causeway/clustermesh/peering/internal/rpc"
+	"causeway/clustermesh/peering/records"
 	"causeway/internal/codec"
 	"causeway/internal/wait"
 	"causeway/kvstore"
@@ -21,7 +24,7 @@ import (
 // agents report them.
 
 const (
-	mergesPrefix = HoldersPrefix + "merges/"
+	mergesPrefix = records.HoldersPrefix + "merges/"
 	// mergeKeysKey exists while this cluster switches its mesh's gossip keys.
 	mergeKeysKey = mergesPrefix + "keys"
 	// mergePairsPrefix has the remaining connections of a merge, by its issuer.
@@ -47,9 +50,9 @@ type mergeRecord struct {
 	Problem string    `json:"problem,omitempty"`
 	// Retire has the fingerprints of the gossip keys to remove. With Rollback they are
 	// the other mesh's, which no node encrypts with.
-	Retire   []string `json:"retire,omitempty"`
-	Rollback bool     `json:"rollback,omitempty"`
-	Pairs    []pair   `json:"pairs,omitempty"`
+	Retire   []string         `json:"retire,omitempty"`
+	Rollback bool             `json:"rollback,omitempty"`
+	Pairs    []mergeplan.Pair `json:"pairs,omitempty"`
 }
 
 // pendingMerges is a copy of the records.
@@ -102,7 +105,7 @@ func (s *Service) MergeProblems() (all []string) {
 			rest += "; the last attempt failed and is retried: " + r.Problem
 		}
 		all = append(all, nodelink.Sanitize(fmt.Sprintf("the merge with the mesh of %s is unfinished since %s: %s",
-			r.Peer, formatTime(r.Since), rest)))
+			r.Peer, records.FormatTime(r.Since), rest)))
 	}
 	return all
 }
@@ -110,7 +113,7 @@ func (s *Service) MergeProblems() (all []string) {
 // save writes a record that the caller works on.
 func (m *merger) save(ctx context.Context, key string, r mergeRecord) error {
 	r.Retry = m.Now().Add(mergeClaim).UTC()
-	if err := m.Store.Put(ctx, key, encode(r)); err != nil {
+	if err := m.Store.Put(ctx, key, records.Encode(r)); err != nil {
 		return fmt.Errorf("record the merge in the local etcd: %w", err)
 	}
 	return nil
@@ -138,7 +141,7 @@ func (m *merger) update(ctx context.Context, key string, change func(*mergeRecor
 			return err
 		}
 		change(&r)
-		if err := m.Store.CompareAndSwap(ctx, key, revision, encode(r)); !errors.Is(err, kvstore.ErrConflict) {
+		if err := m.Store.CompareAndSwap(ctx, key, revision, records.Encode(r)); !errors.Is(err, kvstore.ErrConflict) {
 			return err
 		}
 	}
@@ -183,16 +186,16 @@ func (m *merger) claim(ctx context.Context, key string) bool {
 		return false
 	}
 	r.Retry = m.Now().Add(mergeClaim).UTC()
-	return m.Store.CompareAndSwap(ctx, key, revision, encode(r)) == nil
+	return m.Store.CompareAndSwap(ctx, key, revision, records.Encode(r)) == nil
 }
 
 // resume makes one attempt to finish a record.
 func (m *merger) resume(ctx context.Context, key string, r mergeRecord) {
 	// This survey locks nothing, so a cluster that stays down delays no other connect.
-	var all mesh
+	var all mergeplan.Mesh
 	h := newSurveyHold(ctx)
 	err := h.within(func() (err error) {
-		all, err = m.surveyMesh(h, &SurveyRequest{})
+		all, err = m.surveyMesh(h, &rpc.SurveyRequest{})
 		return err
 	})
 	h.release()
@@ -214,16 +217,16 @@ func (m *merger) resume(ctx context.Context, key string, r mergeRecord) {
 	m.postpone(ctx, key, err, pause)
 }
 
-func (m *merger) resumePairs(ctx context.Context, key string, r mergeRecord, all mesh) error {
+func (m *merger) resumePairs(ctx context.Context, key string, r mergeRecord, all mergeplan.Mesh) error {
 	if m.Now().Sub(r.Since) > mergeExpiry {
 		m.Log.Error("gave up on a merge: connect the remaining clusters with clustermesh connect",
 			"cluster", r.Peer, "remaining", formatPairs(r.Pairs), "error", r.Problem)
 		return m.Store.Delete(ctx, key)
 	}
-	if k, found := all[0].side.peer(r.Peer); found && k.state == Joining && !k.replaceable {
+	if k, found := all[0].Side.Peer(r.Peer); found && k.State == records.Joining && !k.Replaceable {
 		return busyError{fmt.Errorf("the connect with cluster %s has not finished", r.Peer)}
 	}
-	if len(r.Pairs) > 0 && !slices.ContainsFunc(r.Pairs, func(p pair) bool { return blocks(all, r.Peer, p) == nil }) {
+	if len(r.Pairs) > 0 && !slices.ContainsFunc(r.Pairs, func(p mergeplan.Pair) bool { return blocks(all, r.Peer, p) == nil }) {
 		return blocks(all, r.Peer, r.Pairs[0])
 	}
 	lock, err := lockConnecting(ctx, m.Config)

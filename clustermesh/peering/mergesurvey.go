@@ -12,9 +12,14 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"causeway/clustermesh/internal/nodelink"
+	"causeway/clustermesh/peering/addressplan"
+	"causeway/clustermesh/peering/gossipkeys"
+	"causeway/clustermesh/peering/internal/mergeplan"
+	"causeway/clustermesh/peering/internal/rpc"
+	"causeway/clustermesh/peering/preflight"
+	"causeway/clustermesh/peering/records"
 	"causeway/identity"
 	"causeway/identity/pki"
-	"causeway/internal/validate"
 	"causeway/internal/version"
 	"causeway/internal/wait"
 	"causeway/internal/wait/rtt"
@@ -31,114 +36,8 @@ const (
 	surveyTimeout = time.Minute
 	maxSurveyHold = 5 * time.Minute
 	// maxMembers limits the clusters that one peer may report.
-	maxMembers = 4 * maxPeers
+	maxMembers = 4 * records.MaxPeers
 )
-
-// maxRingSkew is gossip's limit on how far in the future keys may be dated.
-const maxRingSkew = 30 * time.Minute
-
-// member is a cluster that a survey has found. Its fields are as in [Member].
-type member struct {
-	name        string
-	authority   pki.Fingerprint
-	unreachable string
-	ring        []byte
-	ringAt      uint64
-	side        *side
-	conflicts   []string
-}
-
-func parseMember(m *Member) (member, error) {
-	if validate.Name("cluster", m.GetName()) != nil || len(m.GetAuthority()) != len(pki.Fingerprint{}) {
-		return member{}, errors.New("invalid cluster name or CA fingerprint")
-	}
-	found := member{
-		name: m.GetName(), authority: pki.Fingerprint(m.GetAuthority()), unreachable: nodelink.Sanitize(m.GetUnreachable()),
-		ring: m.GetRing(), ringAt: m.GetRingAt(),
-	}
-	if err := checkRingTime(found.ringAt); err != nil {
-		return member{}, fmt.Errorf("cluster %s: %w", found.name, err)
-	}
-	for _, conflict := range m.GetConflicts()[:min(len(m.GetConflicts()), 16)] {
-		found.conflicts = append(found.conflicts, nodelink.Sanitize(conflict))
-	}
-	if m.GetSide() != nil {
-		s, err := parseSide(m.GetSide())
-		if err != nil {
-			return member{}, fmt.Errorf("cluster %s: %w", found.name, err)
-		}
-		found.side = &s
-	}
-
-	var unsupported error
-	switch {
-	case m.GetOutdated():
-		unsupported = version.Check("cluster "+found.name, "")
-	case found.side != nil:
-		unsupported = checkVersion(found.side.info)
-	}
-	if unsupported != nil {
-		found.conflicts = append(found.conflicts, unsupported.Error())
-	}
-	return found, nil
-}
-
-func checkRingTime(at uint64) error {
-	if at > uint64(time.Now().Add(maxRingSkew).UnixMilli()) {
-		return errors.New("the gossip keys are dated in the future: synchronize the clocks")
-	}
-	return nil
-}
-
-// mesh is the result of a survey. Its first member is where the survey began.
-type mesh []member
-
-func (m mesh) find(name string) (member, bool) {
-	i := slices.IndexFunc(m, func(c member) bool { return c.name == name })
-	if i < 0 {
-		return member{}, false
-	}
-	return m[i], true
-}
-
-// down returns a member that did not respond.
-func (m mesh) down() (member, bool) {
-	i := slices.IndexFunc(m, func(c member) bool { return c.unreachable != "" })
-	if i < 0 {
-		return member{}, false
-	}
-	return m[i], true
-}
-
-// ringAt returns the time of the latest change of any member's keys.
-func (m mesh) ringAt() (at uint64) {
-	for _, c := range m {
-		at = max(at, c.ringAt)
-	}
-	return at
-}
-
-// collect returns the members that run finds. A cluster may be found on several
-// routes, of which the most informative counts.
-func collect(run func(found func(*Member) error) error) (all mesh, err error) {
-	var mu sync.Mutex
-	err = run(func(m *Member) error {
-		c, err := parseMember(m)
-		if err != nil {
-			return err
-		}
-		mu.Lock()
-		defer mu.Unlock()
-		switch i := slices.IndexFunc(all, func(o member) bool { return o.name == c.name }); {
-		case i < 0:
-			all = append(all, c)
-		case c.unreachable == "" && all[i].side == nil:
-			all[i] = c
-		}
-		return nil
-	})
-	return all, err
-}
 
 // surveyHold keeps the locks of surveys.
 type surveyHold struct {
@@ -176,27 +75,29 @@ func (h *surveyHold) within(run func() error) error {
 // busyError means that a survey may succeed if it is repeated shortly.
 type busyError struct{ error }
 
-func isBusy(err error) bool { return errors.As(err, new(busyError)) || codeOf(err) == codes.Aborted }
+func isBusy(err error) bool {
+	return errors.As(err, new(busyError)) || rpc.CodeOf(err) == codes.Aborted
+}
 
 // surveyMesh surveys this cluster's mesh.
-func (m *merger) surveyMesh(h *surveyHold, req *SurveyRequest) (mesh, error) {
-	return collect(func(found func(*Member) error) error { return m.survey(h, req, found) })
+func (m *merger) surveyMesh(h *surveyHold, req *rpc.SurveyRequest) (mergeplan.Mesh, error) {
+	return mergeplan.Collect(func(found func(*rpc.Member) error) error { return m.survey(h, req, found) })
 }
 
 // survey reports this cluster, and then concurrently those behind it.
-func (m *merger) survey(h *surveyHold, req *SurveyRequest, found func(*Member) error) error {
+func (m *merger) survey(h *surveyHold, req *rpc.SurveyRequest, found func(*rpc.Member) error) error {
 	first, err := m.lock(h, req.GetMergeId())
 	if err != nil {
 		return err
 	}
 	// A connect that writes its record after this list sees the lock.
-	peers, err := m.records.list(h.ctx)
+	peers, err := m.records.List(h.ctx)
 	if err != nil {
 		return err
 	}
-	peers = slices.DeleteFunc(peers, func(p Peer) bool { return replaceable(p, m.Now()) })
+	peers = slices.DeleteFunc(peers, func(p records.Peer) bool { return records.Replaceable(p, m.Now()) })
 	for _, p := range peers {
-		if p.State == Joining && req.GetMergeId() != "" {
+		if p.State == records.Joining && req.GetMergeId() != "" {
 			return busyError{fmt.Errorf("cluster %s is being connected with %s", m.Self.Cluster, p.Name())}
 		}
 	}
@@ -208,8 +109,8 @@ func (m *merger) survey(h *surveyHold, req *SurveyRequest, found func(*Member) e
 	if err != nil || (!first && !origin) {
 		return err
 	}
-	peers = slices.DeleteFunc(peers, func(p Peer) bool {
-		return p.State == Joining || slices.Contains(req.GetCovered(), p.Name())
+	peers = slices.DeleteFunc(peers, func(p records.Peer) bool {
+		return p.State == records.Joining || slices.Contains(req.GetCovered(), p.Name())
 	})
 	covered := append(slices.Clone(req.GetCovered()), m.Self.Cluster)
 	for _, p := range peers {
@@ -219,8 +120,8 @@ func (m *merger) survey(h *surveyHold, req *SurveyRequest, found func(*Member) e
 	results := make(chan error, len(peers))
 	for _, p := range peers {
 		// Only the clusters that the origin would introduce are going to be connected.
-		next := &SurveyRequest{MergeId: req.GetMergeId(), Covered: covered, Isolated: true}
-		if origin && !req.GetIsolated() && p.introduces() {
+		next := &rpc.SurveyRequest{MergeId: req.GetMergeId(), Covered: covered, Isolated: true}
+		if origin && !req.GetIsolated() && p.Introduces() {
 			next.Isolated, next.Newcomers = false, req.GetNewcomers()
 		}
 		h.tasks.Go(func() { m.surveyPeer(h.ctx, p, next, found, results) })
@@ -234,7 +135,7 @@ func (m *merger) survey(h *surveyHold, req *SurveyRequest, found func(*Member) e
 	return err
 }
 
-func (m *merger) describeMember(ctx context.Context, req *SurveyRequest) (*Member, error) {
+func (m *merger) describeMember(ctx context.Context, req *rpc.SurveyRequest) (*rpc.Member, error) {
 	local, err := m.node.describe(ctx)
 	if err != nil {
 		return nil, err
@@ -247,16 +148,16 @@ func (m *merger) describeMember(ctx context.Context, req *SurveyRequest) (*Membe
 	if err != nil {
 		return nil, err
 	}
-	self := &Member{Name: own.info.Name, Authority: own.authority[:], Ring: ringOf(ring), RingAt: ring.At}
+	self := &rpc.Member{Name: own.Info.Name, Authority: own.Authority[:], Ring: gossipkeys.Hash(ring), RingAt: ring.At}
 	if _, err := m.Store.Get(ctx, rotationKey); err == nil {
 		self.Conflicts = append(self.Conflicts, fmt.Sprintf(
 			"cluster %s has not finished replacing the gossip keys that a revoked node knows: "+
-				"see clustermesh status there", own.info.Name))
+				"see clustermesh status there", own.Info.Name))
 	}
 	if req.GetIsolated() {
 		return self, nil
 	}
-	self.Side = own.message()
+	self.Side = own.Message()
 	if err := local.checkNodeVersions(ctx); errors.Is(err, version.ErrUnsupported) {
 		self.Conflicts = append(self.Conflicts, err.Error())
 	} else if err != nil {
@@ -264,7 +165,7 @@ func (m *merger) describeMember(ctx context.Context, req *SurveyRequest) (*Membe
 	}
 	var newcomers []identity.ClusterInfo
 	for _, c := range req.GetNewcomers() {
-		info, err := parseCluster(c)
+		info, err := preflight.ParseCluster(c)
 		if err != nil {
 			return nil, err
 		}
@@ -283,9 +184,9 @@ func (l *localCluster) tryAliasesOfAll(ctx context.Context, all []identity.Clust
 	if len(all) == 0 {
 		return "", nil
 	}
-	var next side
+	var next preflight.Side
 	for _, c := range all {
-		next.peers = append(next.peers, knownPeer{info: c})
+		next.Peers = append(next.Peers, preflight.KnownPeer{Info: c})
 	}
 	plan, err := l.addressPlanFor(ctx, next)
 	if errors.As(err, new(aliasError)) {
@@ -295,15 +196,15 @@ func (l *localCluster) tryAliasesOfAll(ctx context.Context, all []identity.Clust
 		return "", err
 	}
 	for _, c := range all {
-		known := slices.ContainsFunc(plan.others, func(p Peer) bool { return p.Name() == c.Name })
-		if known || c.Name == plan.self.Name {
+		known := slices.ContainsFunc(plan.Others, func(p records.Peer) bool { return p.Name() == c.Name })
+		if known || c.Name == plan.Self.Name {
 			continue
 		}
-		a, err := plan.assign(Peer{RealIPs: wantsRealIPs}, c)
+		a, err := plan.Assign(records.Peer{RealIPs: addressplan.WantsRealIPs}, c)
 		if err != nil {
 			return err.Error(), nil
 		}
-		plan.others = append(plan.others, Peer{Cluster: c, Aliases: a.aliases, RealIPs: a.real})
+		plan.Others = append(plan.Others, records.Peer{Cluster: c, Aliases: a.Aliases, RealIPs: a.Real})
 	}
 	return "", nil
 }
@@ -311,18 +212,18 @@ func (l *localCluster) tryAliasesOfAll(ctx context.Context, all []identity.Clust
 // surveyPeer sends one result, and then keeps the peer's locks until ctx is done. A
 // peer that does not respond is a finding, and not a failure.
 func (m *merger) surveyPeer(
-	ctx context.Context, p Peer, req *SurveyRequest, found func(*Member) error, result chan<- error,
+	ctx context.Context, p records.Peer, req *rpc.SurveyRequest, found func(*rpc.Member) error, result chan<- error,
 ) {
 	call, cancel := context.WithCancel(ctx)
 	defer cancel()
-	dial, stop := m.client.network.withTimeout(call, p.Name(), requestTimeout, rtt.Request)
+	dial, stop := m.client.network.WithTimeout(call, p.Name(), requestTimeout, rtt.Request)
 	defer stop()
-	timeout := m.client.network.timeout(p.Name(), joinTimeout, rtt.Request)
+	timeout := m.client.network.Timeout(p.Name(), joinTimeout, rtt.Request)
 	silent := time.AfterFunc(timeout, cancel)
 	defer silent.Stop()
 	responded := false
-	err := m.client.call(dial, p, func(l *link) error {
-		err := requestSurvey(call, l, req, func(c *Member) error {
+	err := m.client.call(dial, p, func(l *rpc.Link) error {
+		err := requestSurvey(call, l, req, func(c *rpc.Member) error {
 			responded = true
 			silent.Stop()
 			return found(c)
@@ -333,28 +234,28 @@ func (m *merger) surveyPeer(
 		}
 		return err
 	})
-	authority := p.pinnedCA()
+	authority := p.PinnedCA()
 	switch {
 	case err == nil:
-	case errors.Is(err, ErrLeft):
+	case errors.Is(err, records.ErrLeft):
 		result <- nil
 	case responded || isBusy(err) || wait.Expired(ctx):
 		result <- err
-	case codeOf(err) == codes.Unimplemented:
-		result <- found(&Member{Name: p.Name(), Authority: authority[:], Outdated: true})
+	case rpc.CodeOf(err) == codes.Unimplemented:
+		result <- found(&rpc.Member{Name: p.Name(), Authority: authority[:], Outdated: true})
 	default:
 		if call.Err() != nil {
 			err = fmt.Errorf("no response within %s", timeout.Round(time.Second))
 		}
-		result <- found(&Member{Name: p.Name(), Authority: authority[:], Unreachable: nodelink.Sanitize(err.Error())})
+		result <- found(&rpc.Member{Name: p.Name(), Authority: authority[:], Unreachable: nodelink.Sanitize(err.Error())})
 	}
 }
 
 // requestSurvey returns once the survey is complete. Its locks last until ctx is done.
-func requestSurvey(ctx context.Context, l *link, req *SurveyRequest, found func(*Member) error) error {
-	events, err := NewMergesClient(l.GRPC).Survey(ctx, req)
+func requestSurvey(ctx context.Context, l *rpc.Link, req *rpc.SurveyRequest, found func(*rpc.Member) error) error {
+	events, err := rpc.NewMergesClient(l.GRPC).Survey(ctx, req)
 	for n := 0; err == nil; n++ {
-		var e *SurveyEvent
+		var e *rpc.SurveyEvent
 		e, err = events.Recv()
 		switch {
 		case err != nil:
@@ -366,17 +267,17 @@ func requestSurvey(ctx context.Context, l *link, req *SurveyRequest, found func(
 			err = found(e.GetMember())
 		}
 	}
-	return fromPeer(l.Cluster, err)
+	return rpc.FromPeer(l.Cluster, err)
 }
 
 // mergesServer serves the service Merges. Its other method is in mergekeys.go.
 type mergesServer struct {
-	UnimplementedMergesServer
+	rpc.UnimplementedMergesServer
 	v *server
 }
 
 // Survey takes part in a joiner's or a peer's survey.
-func (s mergesServer) Survey(req *SurveyRequest, stream grpc.ServerStreamingServer[SurveyEvent]) error {
+func (s mergesServer) Survey(req *rpc.SurveyRequest, stream grpc.ServerStreamingServer[rpc.SurveyEvent]) error {
 	ctx, cancel := context.WithTimeout(stream.Context(), maxSurveyHold)
 	defer cancel()
 	isolated, scoped, err := s.authorizeSurvey(ctx, req)
@@ -384,24 +285,24 @@ func (s mergesServer) Survey(req *SurveyRequest, stream grpc.ServerStreamingServ
 		return err
 	}
 	if len(req.GetMergeId()) > maxMergeID || len(req.GetCovered()) > maxMembers ||
-		len(req.GetNewcomers()) > maxPeers+1 {
-		return reject(codes.InvalidArgument, Refusal_UNKNOWN, "the request is too large")
+		len(req.GetNewcomers()) > records.MaxPeers+1 {
+		return rpc.Reject(codes.InvalidArgument, rpc.Refusal_UNKNOWN, "the request is too large")
 	}
 	req.Isolated = req.GetIsolated() || isolated
 	h := newSurveyHold(ctx)
 	defer h.release()
 	var sending sync.Mutex
-	send := func(m *Member) error {
+	send := func(m *rpc.Member) error {
 		if scoped && m != nil && m.GetName() != s.v.Self.Cluster {
 			m = anonymous(m)
 		}
 		sending.Lock()
 		defer sending.Unlock()
-		return stream.Send(&SurveyEvent{Member: m})
+		return stream.Send(&rpc.SurveyEvent{Member: m})
 	}
 	switch err := s.v.merger.survey(h, req, send); {
 	case isBusy(err):
-		return reject(codes.Aborted, Refusal_UNKNOWN, "%s", shownTo(scoped, err.Error()))
+		return rpc.Reject(codes.Aborted, rpc.Refusal_UNKNOWN, "%s", shownTo(scoped, err.Error()))
 	case err != nil:
 		return s.v.localFailure(err)
 	}
@@ -414,19 +315,19 @@ func (s mergesServer) Survey(req *SurveyRequest, stream grpc.ServerStreamingServ
 
 // authorizeSurvey reports whether the caller's token or connection is isolated, and
 // whether it has a scope.
-func (s mergesServer) authorizeSurvey(ctx context.Context, req *SurveyRequest) (isolated, scoped bool, err error) {
+func (s mergesServer) authorizeSurvey(ctx context.Context, req *rpc.SurveyRequest) (isolated, scoped bool, err error) {
 	if req.GetToken() != nil {
 		t, _, _, _, err := s.v.authenticateJoiner(ctx, req.GetToken(), req.GetJoiner())
 		return t.Isolated, t.Scope.Limited(), err
 	}
 	p, err := s.v.privilegedCaller(ctx)
-	return !p.introduces(), p.Scope.Limited(), err
+	return !p.Introduces(), p.Scope.Limited(), err
 }
 
 // anonymous returns what a scoped caller may learn of another cluster. The caller
 // needs it to choose the mesh that changes its keys.
-func anonymous(m *Member) *Member {
-	hidden := &Member{
+func anonymous(m *rpc.Member) *rpc.Member {
+	hidden := &rpc.Member{
 		Name: "hidden-" + newMergeID()[:8], Authority: make([]byte, len(pki.Fingerprint{})), RingAt: m.GetRingAt(),
 	}
 	if m.GetUnreachable() != "" {

@@ -6,13 +6,14 @@ import (
 	"net/netip"
 
 	"causeway/clustermesh/internal/nodelink"
+	"causeway/clustermesh/peering/records"
 	"causeway/identity/pki"
 )
 
 // ProveAddress returns nil if the network leads from this node to one of a peer's agents at an
 // endpoint. The agent must sign a TLS handshake, which neither an outside server nor a sender of
 // spoofed packets can complete. That needs no client certificate, no CA holder and no etcd.
-func (s *Service) ProveAddress(ctx context.Context, peer Peer, endpoint netip.AddrPort) error {
+func (s *Service) ProveAddress(ctx context.Context, peer records.Peer, endpoint netip.AddrPort) error {
 	authority, err := pki.ParseCert([]byte(peer.Authority))
 	if err != nil {
 		return err
@@ -22,7 +23,7 @@ func (s *Service) ProveAddress(ctx context.Context, peer Peer, endpoint netip.Ad
 		NodeServer: true, VerifyNode: s.auth.NodeVerifier(peer.Name()),
 	}
 
-	conn, err := s.network.dialTCP(ctx, endpoint.String())
+	conn, err := s.network.DialTCP(ctx, endpoint.String())
 	if err != nil {
 		return err
 	}

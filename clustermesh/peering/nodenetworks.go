@@ -10,6 +10,9 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"causeway/clustermesh/internal/nodelink"
+	"causeway/clustermesh/peering/addressplan"
+	"causeway/clustermesh/peering/internal/rpc"
+	"causeway/clustermesh/peering/records"
 	"causeway/identity"
 )
 
@@ -41,7 +44,7 @@ func (l *localCluster) serveNetworks(_ context.Context, c *networksCall, send fu
 	all, err := l.Networks()
 
 	if c != nil {
-		all = slices.DeleteFunc(all, func(n Network) bool { return !overlapsAny(n.Range, c.Within) })
+		all = slices.DeleteFunc(all, func(n addressplan.Network) bool { return !records.OverlapsAny(n.Range, c.Within) })
 		if c.Reached && l.Reached != nil {
 			all = append(l.Reached(c.Within), all...)
 		}
@@ -56,7 +59,7 @@ func (l *localCluster) serveNetworks(_ context.Context, c *networksCall, send fu
 
 // addNodeNetworks adds what the cluster's nodes use of the pool and of some peers' CIDRs.
 func (l *localCluster) addNodeNetworks(
-	ctx context.Context, plan *addressPlan, peer identity.ClusterInfo, reached bool, wait time.Duration,
+	ctx context.Context, plan *addressplan.Plan, peer identity.ClusterInfo, reached bool, wait time.Duration,
 ) error {
 	if l.nodes == nil {
 		return nil
@@ -68,18 +71,18 @@ func (l *localCluster) addNodeNetworks(
 
 	ctx, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
-	call := networksCall{Within: slices.Concat(peer.Ranges(), peer.DeclaredCIDRs, plan.pool), Reached: reached}
+	call := networksCall{Within: slices.Concat(peer.Ranges(), peer.DeclaredCIDRs, plan.Pool), Reached: reached}
 	found := l.nodes.collectNetworks(ctx, nodes, call)
 
-	plan.networks = slices.Concat(plan.networks, found)
-	plan.local = slices.Concat(plan.local, found)
+	plan.Networks = slices.Concat(plan.Networks, found)
+	plan.Local = slices.Concat(plan.Local, found)
 	return nil
 }
 
 // collectNetworks returns the nodes' networks, each once.
-func (n *nodePoller) collectNetworks(ctx context.Context, nodes []identity.Node, call networksCall) (all []Network) {
+func (n *nodePoller) collectNetworks(ctx context.Context, nodes []identity.Node, call networksCall) (all []addressplan.Network) {
 	var mu sync.Mutex
-	seen := map[Network]bool{} // without Use
+	seen := map[addressplan.Network]bool{} // without Use
 
 	var calls errgroup.Group
 	calls.SetLimit(maxNodeCalls)
@@ -106,15 +109,15 @@ func (n *nodePoller) collectNetworks(ctx context.Context, nodes []identity.Node,
 
 // networksOf asks one node. A dead agent must not prevent a connect, so the subnets in
 // its entry stand in for its response.
-func (n *nodePoller) networksOf(ctx context.Context, node identity.Node, call networksCall) (all []Network) {
-	add := func(network Network) {
-		if overlapsAny(network.Range, call.Within) && len(all) < maxNodeNetworks {
+func (n *nodePoller) networksOf(ctx context.Context, node identity.Node, call networksCall) (all []addressplan.Network) {
+	add := func(network addressplan.Network) {
+		if records.OverlapsAny(network.Range, call.Within) && len(all) < maxNodeNetworks {
 			network.Use = nodelink.Sanitize(network.Use)
 			all = append(all, network)
 		}
 	}
 
-	err := n.call(ctx, node, methodNetworks, call, each(func(some []Network) {
+	err := n.call(ctx, node, methodNetworks, call, rpc.Each(func(some []addressplan.Network) {
 		for _, network := range some {
 			add(network)
 		}
@@ -122,7 +125,7 @@ func (n *nodePoller) networksOf(ctx context.Context, node identity.Node, call ne
 	if err != nil {
 		n.Log.Warn("failed to ask a node for its networks; a peer's CIDR may hide them", "node", node.Name, "error", err)
 		for _, subnet := range node.Subnets {
-			add(Network{Range: subnet, Use: "node " + node.Name + " is attached to it"})
+			add(addressplan.Network{Range: subnet, Use: "node " + node.Name + " is attached to it"})
 		}
 	}
 	return all

@@ -15,6 +15,11 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"causeway/clustermesh/internal/nodelink"
+	"causeway/clustermesh/peering/addressplan"
+	"causeway/clustermesh/peering/declaration"
+	"causeway/clustermesh/peering/internal/rpc"
+	"causeway/clustermesh/peering/records"
+	"causeway/clustermesh/peering/tokens"
 	"causeway/identity/pki"
 	"causeway/internal/connlimit"
 	"causeway/internal/validate"
@@ -27,7 +32,7 @@ import (
 const (
 	pairLabel = "EXPORTER-causeway-pairing-v1"
 	// pairTimeout bounds the first contact, and pairConnectTimeout the connect that follows.
-	// The latter must be below joiningTTL, after which the connect lock expires.
+	// The latter must be below records.JoiningTTL, after which the connect lock expires.
 	pairTimeout        = 8 * time.Second
 	pairConnectTimeout = 100 * time.Second
 )
@@ -65,7 +70,7 @@ func (h *Holder) rank(ctx context.Context, toward string) (rank uint32, err erro
 	if err != nil {
 		return 0, err
 	}
-	entries, err := h.Store.List(ctx, PeersPrefix)
+	entries, err := h.Store.List(ctx, records.PeersPrefix)
 	if err != nil {
 		return 0, fmt.Errorf("list the peers: %w", err)
 	}
@@ -78,7 +83,7 @@ func (h *Holder) rank(ctx context.Context, toward string) (rank uint32, err erro
 		rank = rankFixedID
 	}
 	for _, e := range entries {
-		if p, err := DecodePeer(e.Key, e.Value); err == nil && p.State != Left && p.Name() != toward {
+		if p, err := records.DecodePeer(e.Key, e.Value); err == nil && p.State != records.Left && p.Name() != toward {
 			rank |= rankHasPeers
 		}
 	}
@@ -91,20 +96,20 @@ const (
 )
 
 // noPairing is an agent's Pairing service.
-type noPairing struct{ UnimplementedPairingServer }
+type noPairing struct{ rpc.UnimplementedPairingServer }
 
-func (noPairing) Pair(*PairRequest, grpc.ServerStreamingServer[PairResponse]) error {
-	return reject(codes.Unimplemented, Refusal_UNKNOWN, "it has no controller with per-node credentials")
+func (noPairing) Pair(*rpc.PairRequest, grpc.ServerStreamingServer[rpc.PairResponse]) error {
+	return rpc.Reject(codes.Unimplemented, rpc.Refusal_UNKNOWN, "it has no controller with per-node credentials")
 }
 
 // pairingServer is a CA holder's Pairing service.
 type pairingServer struct {
-	UnimplementedPairingServer
+	rpc.UnimplementedPairingServer
 	h *Holder
 }
 
 // Pair authenticates a declared peer, and gives it a token if it asks for one.
-func (p pairingServer) Pair(req *PairRequest, stream grpc.ServerStreamingServer[PairResponse]) error {
+func (p pairingServer) Pair(req *rpc.PairRequest, stream grpc.ServerStreamingServer[rpc.PairResponse]) error {
 	h := p.h
 	if h.Declarations == nil {
 		return noPairing{}.Pair(req, stream)
@@ -119,7 +124,7 @@ func (p pairingServer) Pair(req *PairRequest, stream grpc.ServerStreamingServer[
 		err = h.describeRecord(ctx, req, resp)
 	}
 	if err != nil {
-		return reject(codes.Unavailable, Refusal_UNKNOWN, "its agents or its etcd are not ready")
+		return rpc.Reject(codes.Unavailable, rpc.Refusal_UNKNOWN, "its agents or its etcd are not ready")
 	}
 	if !req.GetJoin() {
 		return stream.Send(resp)
@@ -128,7 +133,7 @@ func (p pairingServer) Pair(req *PairRequest, stream grpc.ServerStreamingServer[
 	// keys. Two callers at once could pick the same ID.
 	lock, err := lockConnecting(ctx, &h.Config)
 	if err != nil {
-		return reject(codes.Aborted, Refusal_UNKNOWN, "it is busy with another connect")
+		return rpc.Reject(codes.Aborted, rpc.Refusal_UNKNOWN, "it is busy with another connect")
 	}
 	defer lock.release(ctx)
 	local, err := h.agents.describe(ctx)
@@ -137,7 +142,7 @@ func (p pairingServer) Pair(req *PairRequest, stream grpc.ServerStreamingServer[
 	}
 	d, found := h.Declarations.Lookup(ctx, req.GetCluster())
 	if !found {
-		return reject(codes.NotFound, Refusal_UNKNOWN, "it has no Peering for this cluster")
+		return rpc.Reject(codes.NotFound, rpc.Refusal_UNKNOWN, "it has no Peering for this cluster")
 	}
 	if err := denyBeforeConnect(ctx, h.records, d); err != nil {
 		return h.api.localFailure(err)
@@ -146,9 +151,9 @@ func (p pairingServer) Pair(req *PairRequest, stream grpc.ServerStreamingServer[
 	if err != nil {
 		return h.api.localFailure(err)
 	}
-	options := TokenOptions{
-		TTL: pairConnectTimeout, Isolated: true, Scope: limits, Via: d.Via, authority: string(req.GetAuthority()),
-		aliasPodIPs: d.PodIPs == PodIPsAlias,
+	options := tokens.Options{
+		TTL: pairConnectTimeout, Isolated: true, Scope: limits, Via: d.Via, Authority: string(req.GetAuthority()),
+		AliasPodIPs: d.PodIPs == addressplan.PodIPsAlias,
 	}
 	token, err := local.createToken(ctx, h.tokens, options, req.GetCluster())
 	if err != nil {
@@ -166,66 +171,66 @@ func (p pairingServer) Pair(req *PairRequest, stream grpc.ServerStreamingServer[
 
 // authenticatePair verifies the caller's proof, and returns a response with the
 // server's. Until then it reveals only whether the caller's name is declared.
-func (h *Holder) authenticatePair(ctx context.Context, req *PairRequest) (*PairResponse, error) {
+func (h *Holder) authenticatePair(ctx context.Context, req *rpc.PairRequest) (*rpc.PairResponse, error) {
 	source := connlimit.SourceOf(nodelink.RemoteAddr(ctx))
-	if err := h.tokens.failures.allowed(source, h.Now()); err != nil {
-		return nil, reject(codes.ResourceExhausted, Refusal_TOKEN, "%s", err)
+	if err := h.tokens.Failures.Allowed(source, h.Now()); err != nil {
+		return nil, rpc.Reject(codes.ResourceExhausted, rpc.Refusal_TOKEN, "%s", err)
 	}
 	if validate.Name("cluster", req.GetCluster()) != nil || len(req.GetAuthority()) != len(pki.Fingerprint{}) {
-		return nil, reject(codes.InvalidArgument, Refusal_UNKNOWN, "invalid cluster name or CA fingerprint")
+		return nil, rpc.Reject(codes.InvalidArgument, rpc.Refusal_UNKNOWN, "invalid cluster name or CA fingerprint")
 	}
 	d, found := h.Declarations.Lookup(ctx, req.GetCluster())
 	if !found {
-		return nil, reject(codes.NotFound, Refusal_UNKNOWN, "it has no Peering for this cluster")
+		return nil, rpc.Reject(codes.NotFound, rpc.Refusal_UNKNOWN, "it has no Peering for this cluster")
 	}
 	if d.Check(h.Self.Cluster) != nil {
-		return nil, reject(codes.FailedPrecondition, Refusal_UNKNOWN,
+		return nil, rpc.Reject(codes.FailedPrecondition, rpc.Refusal_UNKNOWN,
 			"its Peering for this cluster, or that Peering's Secret, is missing or invalid")
 	}
 	want, own, err := pairProofs(d.Secret, nodelink.TLSState(ctx), party{
 		d.Peer, pki.Fingerprint(req.GetAuthority()),
 	}, h.party())
 	if err != nil || !hmac.Equal(req.GetProof(), want) {
-		h.tokens.failures.fail(source, h.Now())
+		h.tokens.Failures.Fail(source, h.Now())
 		h.Log.Warn("rejected a wrong proof of a Peering's secret", "cluster", d.Peer, "from", source)
-		return nil, reject(codes.PermissionDenied, Refusal_TOKEN, "the proof does not match its secret")
+		return nil, rpc.Reject(codes.PermissionDenied, rpc.Refusal_TOKEN, "the proof does not match its secret")
 	}
-	return &PairResponse{Proof: own, Problem: d.Problem, CannotDial: d.passive() ||
+	return &rpc.PairResponse{Proof: own, Problem: d.Problem, CannotDial: d.Passive() ||
 		d.Unreachable, Path: string(d.Path)}, nil
 }
 
 func (h *Holder) party() party { return party{h.Self.Cluster, h.cfg.Authority.Fingerprint()} }
 
 // reachDeclared accepts any CA but this cluster's, and dials both kinds of endpoint.
-func (h *Holder) reachDeclared(ctx context.Context, d Declaration) (*link, error) {
+func (h *Holder) reachDeclared(ctx context.Context, d declaration.Declaration) (*rpc.Link, error) {
 	dial := func(ctx context.Context, at string) (net.Conn, error) {
-		if slices.Contains(d.transit(), at) {
-			return h.network.dialGuest(ctx, at, guestKey(d.Secret))
+		if slices.Contains(d.TransitAddresses(), at) {
+			return h.network.DialGuest(ctx, at, tokens.GuestKey(d.Secret))
 		}
-		return h.network.dialTCP(ctx, at)
+		return h.network.DialTCP(ctx, at)
 	}
 	pin := nodelink.Pin{Cluster: d.Peer, AnyCA: true, OwnCA: h.party().authority}
 	if d.Via != "" {
 		return h.reachThroughHub(ctx, d, pin)
 	}
-	return h.network.reach(ctx, dial, pin, slices.Concat(d.endpoints(), d.transit()))
+	return h.network.Reach(ctx, dial, pin, slices.Concat(d.APIAddresses(), d.TransitAddresses()))
 }
 
 var errWrongProof = errors.New("the server did not prove that it has the secret")
 
 // pair calls a declared peer, and passes an authenticated response to use. With
 // join, the peer waits for use to return, and the response has a valid token.
-func (h *Holder) pair(ctx context.Context, d Declaration, join bool, use func(*PairResponse) error) error {
-	return h.pairWith(ctx, d, join, func(_ pki.Fingerprint, resp *PairResponse) error { return use(resp) })
+func (h *Holder) pair(ctx context.Context, d declaration.Declaration, join bool, use func(*rpc.PairResponse) error) error {
+	return h.pairWith(ctx, d, join, func(_ pki.Fingerprint, resp *rpc.PairResponse) error { return use(resp) })
 }
 
 // pairWith is pair, and also passes the server's CA.
 func (h *Holder) pairWith(
-	ctx context.Context, d Declaration, join bool, use func(pki.Fingerprint, *PairResponse) error,
+	ctx context.Context, d declaration.Declaration, join bool, use func(pki.Fingerprint, *rpc.PairResponse) error,
 ) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	timeout := time.AfterFunc(h.network.timeout(d.Peer, pairTimeout, rtt.Request), func() {
+	timeout := time.AfterFunc(h.network.Timeout(d.Peer, pairTimeout, rtt.Request), func() {
 		cancel(context.DeadlineExceeded)
 	})
 	defer timeout.Stop()
@@ -241,33 +246,33 @@ func (h *Holder) pairWith(
 	if err != nil {
 		return err
 	}
-	stream, err := NewPairingClient(l.GRPC).Pair(ctx, &PairRequest{
+	stream, err := rpc.NewPairingClient(l.GRPC).Pair(ctx, &rpc.PairRequest{
 		Cluster: client.cluster, Authority: client.authority[:], Proof: own, Join: join,
 	})
 	if err != nil {
-		return fromPeer(d.Peer, err)
+		return rpc.FromPeer(d.Peer, err)
 	}
 	resp, err := stream.Recv()
 	if err != nil {
-		return fromPeer(d.Peer, err)
+		return rpc.FromPeer(d.Peer, err)
 	}
 	if !hmac.Equal(resp.GetProof(), want) {
 		return errWrongProof
 	}
 	timeout.Stop()
 	if join {
-		t, err := ParseToken(resp.GetToken())
+		t, err := tokens.Parse(resp.GetToken())
 		if err != nil || (party{t.Cluster, t.Authority}) != server {
 			return fmt.Errorf("cluster %s sent an invalid token", d.Peer)
 		}
 		// The address that has just worked comes first, unless the token has none.
 		if t.Hub != "" {
 			return use(server.authority, resp)
-		} else if slices.Contains(d.transit(), l.Endpoint) {
-			t.setEndpoints(t.Endpoints, nil, merged([]string{l.Endpoint}, t.Transit))
+		} else if slices.Contains(d.TransitAddresses(), l.Endpoint) {
+			t.SetEndpoints(t.Endpoints, nil, merged([]string{l.Endpoint}, t.Transit))
 		} else {
-			t.setEndpoints(merged([]string{l.TLS.RemoteAddr().String()}, t.Endpoints), nil,
-				merged(d.transit(), t.Transit))
+			t.SetEndpoints(merged([]string{l.TLS.RemoteAddr().String()}, t.Endpoints), nil,
+				merged(d.TransitAddresses(), t.Transit))
 		}
 		resp.Token = t.String()
 	}

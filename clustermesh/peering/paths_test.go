@@ -15,6 +15,13 @@ import (
 	"testing"
 	"time"
 
+	"causeway/clustermesh/peering/declaration"
+	"causeway/clustermesh/peering/internal/hostport"
+	"causeway/clustermesh/peering/internal/peeringtest"
+	"causeway/clustermesh/peering/internal/rpc"
+	"causeway/clustermesh/peering/preflight"
+	"causeway/clustermesh/peering/records"
+	"causeway/clustermesh/peering/tokens"
 	"causeway/identity"
 	"causeway/identity/pki"
 	"causeway/internal/dev/testenv"
@@ -65,22 +72,22 @@ func publicOf(endpoint string) string {
 func (n *internet) add(name string, id identity.ClusterID, options ...func(*site)) *site {
 	s := &site{id: id}
 	newCluster(n.t, name, id, func(c *cluster) {
-		s.cluster, s.node, s.store, s.memory = c, c.Service, storeHostPorts(c.StoreEndpoints)[0], c.Store
+		s.cluster, s.node, s.store, s.memory = c, c.Service, hostport.OfStore(c.StoreEndpoints)[0], c.Store
 		for _, option := range options {
 			option(s)
 		}
 		c.Cluster = func() identity.ClusterInfo {
 			n.mu.Lock()
 			defer n.mu.Unlock()
-			info := sampleInfo(name, id)
+			info := peeringtest.Cluster(name, id)
 			info.ID = s.id
 			info.Version = cmp.Or(s.release, info.Version)
 			info.Encryption = cmp.Or(s.encryption, info.Encryption)
 			return info
 		}
 		c.TransitEndpoints = s.transit
-		c.Exposure = func(context.Context) Exposure {
-			e := Exposure{LocalStore: c.StoreEndpoints, Nodes: s.nodes, PrivateNodes: 1}
+		c.Exposure = func(context.Context) preflight.Exposure {
+			e := preflight.Exposure{LocalStore: c.StoreEndpoints, Nodes: s.nodes, PrivateNodes: 1}
 			if s.public {
 				e.PublicStore = []string{publicOf("https://" + s.store)}
 				e.PublicEndpoints = []string{publicOf(c.endpoint)}
@@ -107,9 +114,9 @@ func (n *internet) add(name string, id identity.ClusterID, options ...func(*site
 
 // attach puts a process of a cluster behind its NAT.
 func (n *internet) attach(s *site, process *Service) {
-	process.network.dialGuest = n.guest
+	process.network.DialGuest = n.guest
 	process.disconnector.notifyTimeout = 5 * time.Second
-	process.network.dial = func(ctx context.Context, _, address string) (net.Conn, error) {
+	process.network.Dial = func(ctx context.Context, _, address string) (net.Conn, error) {
 		address = strings.Replace(address, "192.0.2.1:", "127.0.0.1:", 1) // as in startHolder
 		for _, to := range n.all() {
 			for _, at := range []string{to.endpoint, to.store} {
@@ -152,7 +159,7 @@ func (n *internet) guest(ctx context.Context, endpoint string, key []byte) (net.
 		if !slices.Contains(n.transitOf(s), endpoint) {
 			continue
 		}
-		if !slices.ContainsFunc(s.node.TransitGuests(), func(g Guest) bool { return string(g.Key) == string(key) }) {
+		if !slices.ContainsFunc(s.node.TransitGuests(), func(g tokens.Guest) bool { return string(g.Key) == string(key) }) {
 			return nil, transit.ErrRejected
 		}
 		return dialLoopback(ctx, s.endpoint)
@@ -170,19 +177,21 @@ func (n *internet) stream(ctx context.Context, from *site, name, service string)
 	if here == nil || there == nil {
 		return nil, errors.New("no link")
 	}
-	accepts := func(a, b *Transit) bool {
-		return slices.ContainsFunc(a.Keys, func(k LinkKey) bool { return string(k.Key) == string(b.Keys[0].Key) })
+	accepts := func(a, b *records.Transit) bool {
+		return slices.ContainsFunc(a.Keys, func(k records.LinkKey) bool { return string(k.Key) == string(b.Keys[0].Key) })
 	}
-	dials := func(t *Transit, s *site) bool { return len(except(t.Addresses, n.transitOf(s))) < len(t.Addresses) }
+	dials := func(t *records.Transit, s *site) bool {
+		return len(hostport.Except(t.Addresses, n.transitOf(s))) < len(t.Addresses)
+	}
 	if !accepts(here, there) || !accepts(there, here) || (!dials(here, to) && !dials(there, from)) {
 		return nil, errors.New("no link")
 	}
 	return dialLoopback(ctx, map[string]string{ServiceAPI: to.endpoint, ServiceStore: to.store}[service])
 }
 
-func (s *site) transitWith(peer string) *Transit {
-	entry, _ := s.memory.Get(context.Background(), PeerKey(peer))
-	p, _ := DecodePeer(entry.Key, entry.Value)
+func (s *site) transitWith(peer string) *records.Transit {
+	entry, _ := s.memory.Get(context.Background(), records.PeerKey(peer))
+	p, _ := records.DecodePeer(entry.Key, entry.Value)
 	return p.Link(time.Now())
 }
 
@@ -193,11 +202,11 @@ func (n *internet) guard(s *site) *holderCluster {
 	return g
 }
 
-func wantPath(t *testing.T, a, b *site, path PathChoice) {
+func wantPath(t *testing.T, a, b *site, path records.PathChoice) {
 	t.Helper()
 	for _, pair := range [][2]*site{{a, b}, {b, a}} {
 		p := pair[0].peer(pair[1].Self.Cluster)
-		if p.State != Connected || p.Choice() != path {
+		if p.State != records.Connected || p.Choice() != path {
 			t.Errorf("%s has %s as %s on the path %s, want connected on %s",
 				pair[0].Self.Cluster, p.Name(), p.State, p.Choice(), path)
 		}
@@ -210,7 +219,7 @@ func wantPath(t *testing.T, a, b *site, path PathChoice) {
 func wantNoPeers(t *testing.T, sites ...*site) {
 	t.Helper()
 	for _, s := range sites {
-		if entries, err := s.Store.List(t.Context(), PeersPrefix); err != nil || len(entries)+len(s.readers()) > 0 {
+		if entries, err := s.Store.List(t.Context(), records.PeersPrefix); err != nil || len(entries)+len(s.readers()) > 0 {
 			t.Errorf("%s has %d records and the users %q: %v", s.Self.Cluster, len(entries), s.readers(), err)
 		}
 	}
@@ -221,19 +230,19 @@ func TestConnectFindsThePath(t *testing.T) {
 	for name, c := range map[string]struct {
 		routed         bool
 		issuer, joiner options
-		force, want    PathChoice
+		force, want    records.PathChoice
 		problem        []string
 	}{
-		"direct is preferred":      {routed: true, issuer: options{exposed, oneToOne}, joiner: options{oneToOne}, want: ChooseDirect},
-		"public before transit":    {issuer: options{exposed, oneToOne}, joiner: options{oneToOne}, want: ChoosePublic},
-		"public with equal nodes":  {routed: true, issuer: options{oneToOne, sameNodes}, joiner: options{oneToOne, sameNodes}, want: ChoosePublic},
-		"public in one direction":  {issuer: options{exposed, oneToOne}, want: ChooseTransit},
-		"transit":                  {issuer: options{exposed}, want: ChooseTransit},
-		"transit with equal nodes": {routed: true, issuer: options{exposed, sameNodes}, joiner: options{sameNodes}, want: ChooseTransit},
-		"the issuer dials":         {issuer: options{oneToOne}, joiner: options{exposed}, want: ChooseTransit},
-		"forced":                   {routed: true, issuer: options{exposed}, force: ChooseTransitTCP, want: ChooseTransitTCP},
-		"forced in vain":           {issuer: options{exposed}, force: ChooseDirect, problem: []string{"no route"}},
-		"forced without a port":    {routed: true, force: ChooseTransit, problem: []string{"neither west nor east exposes a transit port"}},
+		"direct is preferred":      {routed: true, issuer: options{exposed, oneToOne}, joiner: options{oneToOne}, want: records.ChooseDirect},
+		"public before transit":    {issuer: options{exposed, oneToOne}, joiner: options{oneToOne}, want: records.ChoosePublic},
+		"public with equal nodes":  {routed: true, issuer: options{oneToOne, sameNodes}, joiner: options{oneToOne, sameNodes}, want: records.ChoosePublic},
+		"public in one direction":  {issuer: options{exposed, oneToOne}, want: records.ChooseTransit},
+		"transit":                  {issuer: options{exposed}, want: records.ChooseTransit},
+		"transit with equal nodes": {routed: true, issuer: options{exposed, sameNodes}, joiner: options{sameNodes}, want: records.ChooseTransit},
+		"the issuer dials":         {issuer: options{oneToOne}, joiner: options{exposed}, want: records.ChooseTransit},
+		"forced":                   {routed: true, issuer: options{exposed}, force: records.ChooseTransitTCP, want: records.ChooseTransitTCP},
+		"forced in vain":           {issuer: options{exposed}, force: records.ChooseDirect, problem: []string{"no route"}},
+		"forced without a port":    {routed: true, force: records.ChooseTransit, problem: []string{"neither west nor east exposes a transit port"}},
 		"unknown choice":           {force: "pigeon", problem: []string{`invalid path "pigeon"`}},
 		"nothing exposed":          {problem: []string{"east cannot be reached", "--transit loadbalancer"}},
 		"equal nodes only":         {routed: true, issuer: options{sameNodes}, joiner: options{sameNodes}, problem: []string{"have a node at 172.29.0.11", "transit port"}},
@@ -245,7 +254,7 @@ func TestConnectFindsThePath(t *testing.T) {
 			n.routed = c.routed
 			east := n.add("east", 1, c.issuer...)
 			west := n.add("west", 2, c.joiner...)
-			events, err := west.connect(east.token(TokenOptions{}), ConnectOptions{Path: c.force})
+			events, err := west.connect(east.token(tokens.Options{}), ConnectOptions{Path: c.force})
 			if c.problem != nil {
 				wantError(t, err, c.problem...)
 				wantNoPeers(t, east, west)
@@ -268,22 +277,22 @@ func TestConnectFallsBackWhenPacketsDoNotPass(t *testing.T) {
 	n.routed = true
 	east := n.add("east", 1, exposed, oneToOne)
 	west := n.add("west", 2, oneToOne)
-	east.setVerify(func(_ context.Context, p Peer) error {
+	east.setVerify(func(_ context.Context, p records.Peer) error {
 		if !p.ByTransit() {
 			return errSilent
 		}
 		return nil
 	})
 	west.mustConnect(east.cluster)
-	wantPath(t, east, west, ChooseTransit)
+	wantPath(t, east, west, records.ChooseTransit)
 }
 
 func TestTransitLeavesNothingBehind(t *testing.T) {
 	n := newInternet(t)
 	east := n.add("east", 1, exposed)
 	west := n.add("west", 2)
-	west.setVerify(func(context.Context, Peer) error { return errSilent })
-	_, err := west.connect(east.token(TokenOptions{}), ConnectOptions{})
+	west.setVerify(func(context.Context, records.Peer) error { return errSilent })
+	_, err := west.connect(east.token(tokens.Options{}), ConnectOptions{})
 	wantError(t, err, errSilent.Error())
 	wantNoPeers(t, east, west)
 
@@ -294,19 +303,19 @@ func TestTransitLeavesNothingBehind(t *testing.T) {
 	if err != nil || !done.Told {
 		t.Fatalf("disconnect: %+v, %v", done, err)
 	}
-	testenv.Eventually(t, "west knows", func() bool { return west.state("east") == Left })
+	testenv.Eventually(t, "west knows", func() bool { return west.state("east") == records.Left })
 	wantNoPeers(t, east)
 	if west.peer("east").Transit != nil {
 		t.Error("the record of a peer that left has link keys")
 	}
 	if shown := fmt.Sprintf("%v %+v", key,
-		Transit{Keys: []LinkKey{key}}); strings.Contains(shown, fmt.Sprint(key.Key)) {
+		records.Transit{Keys: []records.LinkKey{key}}); strings.Contains(shown, fmt.Sprint(key.Key)) {
 		t.Error("a formatted link key shows its bytes")
 	}
 
-	token := mustGet[Token](t)(east.CreateToken(t.Context(), TokenOptions{}))
+	token := mustGet[tokens.Token](t)(east.CreateToken(t.Context(), tokens.Options{}))
 	admitted := func() bool {
-		return slices.ContainsFunc(east.TransitGuests(), func(g Guest) bool { return g.ID == token.ID })
+		return slices.ContainsFunc(east.TransitGuests(), func(g tokens.Guest) bool { return g.ID == token.ID })
 	}
 	testenv.Eventually(t, "the token's guest is admitted", admitted)
 	must(t, east.DeleteToken(t.Context(), token.ID))
@@ -314,7 +323,7 @@ func TestTransitLeavesNothingBehind(t *testing.T) {
 }
 
 func TestTokenKeepsTransitAddresses(t *testing.T) {
-	token := newToken()
+	token := tokens.New()
 	token.Mesh, token.Cluster, token.Expires = "causeway", "east", time.Unix(1790000000, 0).UTC()
 	list := func(format string, n int) (all []string) {
 		for i := range n {
@@ -322,8 +331,8 @@ func TestTokenKeepsTransitAddresses(t *testing.T) {
 		}
 		return all
 	}
-	token.setEndpoints(list("10.0.0.%d:7958", 8), list("203.0.113.%d:7958", 4), list("[2001:db8::%d]:443", 5))
-	got := mustGet[Token](t)(ParseToken(token.String()))
+	token.SetEndpoints(list("10.0.0.%d:7958", 8), list("203.0.113.%d:7958", 4), list("[2001:db8::%d]:443", 5))
+	got := mustGet[tokens.Token](t)(tokens.Parse(token.String()))
 	if !slices.Equal(got.Endpoints, append(list("10.0.0.%d:7958", 2), list("203.0.113.%d:7958", 2)...)) ||
 		!slices.Equal(got.Transit, list("[2001:db8::%d]:443", 3)) {
 		t.Errorf("endpoints %q, transit %q", got.Endpoints, got.Transit)
@@ -343,8 +352,8 @@ func TestDialOnlyClusterLeads(t *testing.T) {
 	n.mu.Unlock()
 
 	dc.mustConnect(second.cluster)
-	wantPath(t, dc, second, ChooseTransit)
-	wantPath(t, first, second, ChooseTransit)
+	wantPath(t, dc, second, records.ChooseTransit)
+	wantPath(t, first, second, records.ChooseTransit)
 	if got := dc.peer("second").Cluster.ID; got == 2 || string(second.Ring().Keys[0]) != string(first.Ring().Keys[0]) ||
 		string(dc.Ring().Keys[0]) != string(first.Ring().Keys[0]) {
 		t.Errorf("second has the ID %d, or the clusters have different gossip keys", got)
@@ -358,16 +367,16 @@ func TestIntroductionsChooseAPathPerPair(t *testing.T) {
 	b := n.add("b", 3)
 	cloud := n.add("cloud", 4, exposed, oneToOne)
 	a.mustConnect(hub.cluster)
-	events, err := b.connect(hub.token(TokenOptions{}), ConnectOptions{})
+	events, err := b.connect(hub.token(tokens.Options{}), ConnectOptions{})
 	if err != nil || b.state("a") != "" || !strings.Contains(events.String(),
 		"not connected with a, which cannot be reached: neither it nor b exposes a transit port") {
 		t.Errorf("two dial-only clusters: %v\n%s", err, events)
 	}
-	wantPath(t, b, hub, ChooseTransit)
+	wantPath(t, b, hub, records.ChooseTransit)
 	cloud.mustConnect(hub.cluster)
-	wantPath(t, cloud, hub, ChoosePublic)
-	wantPath(t, cloud, a, ChooseTransit)
-	wantPath(t, cloud, b, ChooseTransit)
+	wantPath(t, cloud, hub, records.ChoosePublic)
+	wantPath(t, cloud, a, records.ChooseTransit)
+	wantPath(t, cloud, b, records.ChooseTransit)
 }
 
 func TestPeersLearnTransitAddresses(t *testing.T) {
@@ -402,7 +411,7 @@ func TestPeersLearnTransitAddresses(t *testing.T) {
 	move("198.51.100.3:443", "198.51.100.3:443")
 	must(t, east.Relocate(t.Context(), "north"))
 	wantError(t, west.Relocate(t.Context(), "east"), "no link")
-	wantPath(t, east, west, ChooseTransit)
+	wantPath(t, east, west, records.ChooseTransit)
 }
 
 func TestRevocationReplacesTheLinkKey(t *testing.T) {
@@ -413,7 +422,7 @@ func TestRevocationReplacesTheLinkKey(t *testing.T) {
 	westHolder := n.guard(west)
 	eastHolder.watch(westHolder)
 	westHolder.watch(eastHolder)
-	if err := westHolder.holder.Connect(t.Context(), east.token(TokenOptions{}),
+	if err := westHolder.holder.Connect(t.Context(), east.token(tokens.Options{}),
 		ConnectOptions{}, func(Event) {}); err != nil {
 		t.Fatal(err)
 	}
@@ -425,14 +434,14 @@ func TestRevocationReplacesTheLinkKey(t *testing.T) {
 		t.Errorf("results: %+v", results)
 	}
 	if keys := here.Transit.Keys; len(keys) != 1 || keys[0].ID <= old.ID ||
-		string(encode(keys)) != string(encode(there.Transit.Keys)) {
+		string(records.Encode(keys)) != string(records.Encode(there.Transit.Keys)) {
 		t.Errorf("the keys were %v, and are %v and %v", old, keys, there.Transit.Keys)
 	}
-	wantPath(t, east, west, ChooseTransit)
+	wantPath(t, east, west, records.ChooseTransit)
 	// Every node has the certificate, which alone must not change the key.
-	err := west.node.client.call(t.Context(), here, func(l *link) error {
-		_, err := NewPathsClient(l.GRPC).Rekey(t.Context(), &RekeyRequest{
-			Step: RekeyRequest_ONLY, Key: transitKeyOf(newLinkKey(here.Transit.Keys)),
+	err := west.node.client.call(t.Context(), here, func(l *rpc.Link) error {
+		_, err := rpc.NewPathsClient(l.GRPC).Rekey(t.Context(), &rpc.RekeyRequest{
+			Step: rpc.RekeyRequest_ONLY, Key: transitKeyOf(records.NewLinkKey(here.Transit.Keys)),
 		})
 		return err
 	})
@@ -443,12 +452,12 @@ func TestRevocationReplacesTheLinkKey(t *testing.T) {
 
 // Two replacements at once, in every order of their steps, end with one common key.
 func TestConcurrentRekeysConverge(t *testing.T) {
-	first := newLinkKey(nil)
-	keys := [2]LinkKey{newLinkKey([]LinkKey{first}), newLinkKey([]LinkKey{first})}
-	var explore func(state [2][]LinkKey, done [2]int)
-	explore = func(state [2][]LinkKey, done [2]int) {
+	first := records.NewLinkKey(nil)
+	keys := [2]records.LinkKey{records.NewLinkKey([]records.LinkKey{first}), records.NewLinkKey([]records.LinkKey{first})}
+	var explore func(state [2][]records.LinkKey, done [2]int)
+	explore = func(state [2][]records.LinkKey, done [2]int) {
 		for i := range 2 {
-			if !slices.ContainsFunc(state[1-i], func(k LinkKey) bool { return k.ID == state[i][0].ID }) &&
+			if !slices.ContainsFunc(state[1-i], func(k records.LinkKey) bool { return k.ID == state[i][0].ID }) &&
 				done[1-i] == 0 {
 				t.Fatalf("after the steps %v, a key in use is rejected: %v", done, state)
 			}
@@ -460,18 +469,18 @@ func TestConcurrentRekeysConverge(t *testing.T) {
 		for by := range 2 {
 			if next, steps := state, done; done[by] < 6 {
 				at := (by + 1 + done[by]) % 2 // the peer first
-				next[at], steps[by] = rekeyed(state[at], RekeyRequest_Step(done[by]/2), keys[by]), done[by]+1
+				next[at], steps[by] = rekeyed(state[at], rpc.RekeyRequest_Step(done[by]/2), keys[by]), done[by]+1
 				explore(next, steps)
 			}
 		}
 	}
-	explore([2][]LinkKey{{first}, {first}}, [2]int{})
+	explore([2][]records.LinkKey{{first}, {first}}, [2]int{})
 }
 
 func TestVerifyStore(t *testing.T) {
 	ca := mustGet[*pki.Authority](t)(pki.NewAuthority("east", time.Now()))
 	other := mustGet[*pki.Authority](t)(pki.NewAuthority("east", time.Now()))
-	p := Peer{Authority: string(ca.CertPEM()), StoreNames: []string{"10.0.0.2", "etcd.internal"}}
+	p := records.Peer{Authority: string(ca.CertPEM()), StoreNames: []string{"10.0.0.2", "etcd.internal"}}
 	for _, c := range []struct {
 		by         *pki.Authority
 		user, host string
@@ -479,7 +488,7 @@ func TestVerifyStore(t *testing.T) {
 	}{
 		{ca, "server", "etcd.internal", true}, {ca, "server", "10.0.0.2", true},
 		{ca, "server", "10.0.0.3", false}, {other, "server", "10.0.0.2", false},
-		{ca, nodeServerUser, "10.0.0.2", false},
+		{ca, records.NodeServerUser, "10.0.0.2", false},
 	} {
 		pair := mustGet[pki.Pair](t)(c.by.Issue(pki.Request{
 			User: c.user, Server: true, Hosts: []string{c.host},
@@ -502,30 +511,30 @@ func TestPeeringsConnectThroughTransit(t *testing.T) {
 		holders[0].watch(holders[1])
 		holders[1].watch(holders[0])
 		secret := []byte("a shared secret of at least 32 bytes")
-		declared := []Declaration{
-			{Peer: names[1], Secret: secret, Path: ChooseTransitTCP},
+		declared := []declaration.Declaration{
+			{Peer: names[1], Secret: secret, Path: records.ChooseTransitTCP},
 			{Peer: names[0], Secret: secret, TransitEndpoints: []string{"198.51.100.1"}},
 		}
-		var standings [2]Standing
+		var standings [2]declaration.Standing
 		var reconcilers []*Reconciler
 		for i, g := range holders {
-			g.declared.all = map[string]Declaration{declared[i].Peer: declared[i]}
+			g.declared.all = map[string]declaration.Declaration{declared[i].Peer: declared[i]}
 			reconcilers = append(reconcilers, NewReconciler(g.holder))
 		}
-		round := func(i int) Standing {
-			reconcilers[i].Reconcile(t.Context(), declared[i:i+1], func(_ string, s Standing) { standings[i] = s })
+		round := func(i int) declaration.Standing {
+			reconcilers[i].Reconcile(t.Context(), declared[i:i+1], func(_ string, s declaration.Standing) { standings[i] = s })
 			return standings[i]
 		}
-		if s := round(1); s.Reason != ReasonWaitingForPeer || !strings.Contains(s.Message, "transit port") {
+		if s := round(1); s.Reason != declaration.ReasonWaitingForPeer || !strings.Contains(s.Message, "transit port") {
 			t.Errorf("before the other controller has run: %+v", s)
 		}
-		if s := round(0); s.Reason != ReasonWaitingForPeer ||
+		if s := round(0); s.Reason != declaration.ReasonWaitingForPeer ||
 			!strings.Contains(s.Message, "spec.transitEndpoints "+cloud.transit[0]) {
 			t.Errorf("a Peering without endpoints: %+v", s)
 		}
 		testenv.Eventually(t, "both are connected", func() bool { return round(1).PeerID != 0 && round(0).PeerID != 0 })
-		wantPath(t, cloud, dc, ChooseTransitTCP)
-		if standings[0].Path != ChooseTransitTCP {
+		wantPath(t, cloud, dc, records.ChooseTransitTCP)
+		if standings[0].Path != records.ChooseTransitTCP {
 			t.Errorf("standing: %+v", standings[0])
 		}
 	}

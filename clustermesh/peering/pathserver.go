@@ -9,6 +9,10 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"causeway/clustermesh/internal/nodelink"
+	"causeway/clustermesh/peering/internal/rpc"
+	"causeway/clustermesh/peering/peerstore"
+	"causeway/clustermesh/peering/preflight"
+	"causeway/clustermesh/peering/records"
 	"causeway/internal/wait"
 	"causeway/internal/wait/rtt"
 	"causeway/kvstore"
@@ -16,30 +20,30 @@ import (
 
 // pathsServer serves the service Paths. Its other methods are in meet.go and rekey.go.
 type pathsServer struct {
-	UnimplementedPathsServer
+	rpc.UnimplementedPathsServer
 	v *server
 }
 
 // Reroute changes the path of the caller's record while it is joining.
-func (h pathsServer) Reroute(ctx context.Context, req *RerouteRequest) (*RerouteResponse, error) {
+func (h pathsServer) Reroute(ctx context.Context, req *rpc.RerouteRequest) (*rpc.RerouteResponse, error) {
 	p, err := h.v.privilegedCaller(ctx)
 	if err != nil {
 		return nil, err
 	}
-	joiner, err := parseSide(req.GetJoiner())
-	if err == nil && joiner.info.Name != p.Name() {
+	joiner, err := preflight.ParseSide(req.GetJoiner())
+	if err == nil && joiner.Info.Name != p.Name() {
 		err = errors.New("it describes another cluster")
 	}
 	if err != nil {
-		return nil, reject(codes.InvalidArgument, Refusal_UNKNOWN, "invalid cluster information: %s",
+		return nil, rpc.Reject(codes.InvalidArgument, rpc.Refusal_UNKNOWN, "invalid cluster information: %s",
 			nodelink.Sanitize(err.Error()))
 	}
-	key, err := linkKeyOf(joiner.path, req.GetLinkKey())
+	key, err := linkKeyOf(joiner.Path, req.GetLinkKey())
 	if err != nil {
 		return nil, err
 	}
-	if p.State != Joining {
-		return nil, reject(codes.FailedPrecondition, Refusal_UNKNOWN,
+	if p.State != records.Joining {
+		return nil, rpc.Reject(codes.FailedPrecondition, rpc.Refusal_UNKNOWN,
 			"the connection is established: change its path with clustermesh peers set-path")
 	}
 	local, err := h.v.node.describe(ctx)
@@ -50,36 +54,36 @@ func (h pathsServer) Reroute(ctx context.Context, req *RerouteRequest) (*Reroute
 	if err != nil {
 		return nil, h.v.localFailure(err)
 	}
-	if !joiner.path.path().Indirect() || pathObstacle(joiner, own, joiner.path) != "" {
-		return nil, reject(codes.FailedPrecondition, Refusal_CONFLICT, "it cannot switch to the path %q", joiner.path)
+	if !joiner.Path.Path().Indirect() || preflight.PathObstacle(joiner, own, joiner.Path) != "" {
+		return nil, rpc.Reject(codes.FailedPrecondition, rpc.Refusal_CONFLICT, "it cannot switch to the path %q", joiner.Path)
 	}
-	if err := local.writePath(ctx, &p, joiner.path, joiner, key); err != nil {
+	if err := local.writePath(ctx, &p, joiner.Path, joiner, key); err != nil {
 		return nil, h.v.localFailure(err)
 	}
-	return &RerouteResponse{}, nil
+	return &rpc.RerouteResponse{}, nil
 }
 
 // writePath changes a record's path, and its aliases to match.
-func (l *localCluster) writePath(ctx context.Context, p *storedPeer, path PathChoice, to side, key LinkKey) error {
-	p.setRoute(to.route(path, key))
-	return l.writeWithAliases(ctx, &p.Peer, to, []kvstore.Condition{{Key: PeerKey(p.Name()), Revision: p.revision}})
+func (l *localCluster) writePath(ctx context.Context, p *peerstore.StoredPeer, path records.PathChoice, to preflight.Side, key records.LinkKey) error {
+	p.SetRoute(to.Route(path, key))
+	return l.writeWithAliases(ctx, &p.Peer, to, []kvstore.Condition{{Key: records.PeerKey(p.Name()), Revision: p.Revision}})
 }
 
 // Depart is Leave for a caller on the transit path.
-func (h pathsServer) Depart(req *LeaveRequest, stream grpc.ServerStreamingServer[LeaveResponse]) error {
+func (h pathsServer) Depart(req *rpc.LeaveRequest, stream grpc.ServerStreamingServer[rpc.LeaveResponse]) error {
 	p, err := h.v.privilegedCaller(stream.Context())
 	if err != nil {
 		return err
 	}
-	if stream.Send(&LeaveResponse{}) == nil {
+	if stream.Send(&rpc.LeaveResponse{}) == nil {
 		// The caller hangs up once it has the response.
 		wait.Sleep(stream.Context(), rtt.Timeout(time.Second, nodelink.CallerRTT(stream.Context()), 0))
 	}
 	return h.v.leave(stream.Context(), p, req.GetUndo())
 }
 
-func depart(ctx context.Context, l *link, req *LeaveRequest) error {
-	stream, err := NewPathsClient(l.GRPC).Depart(ctx, req)
+func depart(ctx context.Context, l *rpc.Link, req *rpc.LeaveRequest) error {
+	stream, err := rpc.NewPathsClient(l.GRPC).Depart(ctx, req)
 	if err == nil {
 		_, err = stream.Recv()
 	}
@@ -98,9 +102,9 @@ func (v *server) adoptJoinerKeys(ctx context.Context, local *localCluster, joine
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), rollbackTimeout)
 	defer cancel()
-	if p, found, _ := v.records.get(ctx, joiner); found { // otherwise the record expires
-		err = errors.Join(err, v.records.markLeft(ctx, p))
+	if p, found, _ := v.records.Get(ctx, joiner); found { // otherwise the record expires
+		err = errors.Join(err, v.records.MarkLeft(ctx, p))
 	}
-	return reject(codes.FailedPrecondition, Refusal_UNKNOWN, "it cannot switch to the gossip keys of %s's mesh: %s",
+	return rpc.Reject(codes.FailedPrecondition, rpc.Refusal_UNKNOWN, "it cannot switch to the gossip keys of %s's mesh: %s",
 		joiner, nodelink.Sanitize(err.Error()))
 }

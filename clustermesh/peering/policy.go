@@ -3,25 +3,27 @@ package peering
 import (
 	"context"
 
+	"causeway/clustermesh/peering/internal/rpc"
+	"causeway/clustermesh/peering/records"
 	"causeway/internal/wait/rtt"
 )
 
 // Policy forwards a peer's network policy query to Config.AnswerPolicy.
-func (v *server) Policy(ctx context.Context, req *PolicyMessage) (*PolicyMessage, error) {
+func (v *server) Policy(ctx context.Context, req *rpc.PolicyMessage) (*rpc.PolicyMessage, error) {
 	p, err := v.caller(ctx)
 	if err != nil {
 		return nil, err
 	}
 	answer, err := v.AnswerPolicy(ctx, p.Name(), req.GetJson())
-	return &PolicyMessage{Json: answer}, err
+	return &rpc.PolicyMessage{Json: answer}, err
 }
 
 // requestPolicy implements [Service.AskPolicy].
-func (c *peerClient) requestPolicy(ctx context.Context, peer Peer, question []byte) (answer []byte, err error) {
-	ctx, cancel := c.network.withTimeout(ctx, peer.Name(), requestTimeout, rtt.Request)
+func (c *peerClient) requestPolicy(ctx context.Context, peer records.Peer, question []byte) (answer []byte, err error) {
+	ctx, cancel := c.network.WithTimeout(ctx, peer.Name(), requestTimeout, rtt.Request)
 	defer cancel()
-	err = c.requestNode(ctx, peer, func(l *link) error {
-		m, err := l.Policy(ctx, &PolicyMessage{Json: question})
+	err = c.requestNode(ctx, peer, func(l *rpc.Link) error {
+		m, err := l.Policy(ctx, &rpc.PolicyMessage{Json: question})
 		answer = m.GetJson()
 		return err
 	})

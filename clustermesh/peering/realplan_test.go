@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 
+	"causeway/clustermesh/peering/addressplan"
+	"causeway/clustermesh/peering/records"
 	"causeway/identity"
 )
 
@@ -40,20 +42,20 @@ func TestRealIPsOfANewPeer(t *testing.T) {
 		"opted out":        {peer: reluctant, why: "aliasPodIPs"},
 	} {
 		north := withPools("north", 3, "10.4.0.0/14")
-		plan := addressPlan{
-			self: withPools("east", 1, "10.1.0.0/16"), pool: DefaultAliases,
-			others:   []Peer{{Cluster: north, RealIPs: identity.RealIPs{CIDRs: north.DeclaredCIDRs}}},
-			local:    []Network{{Range: netip.MustParsePrefix("192.168.1.0/24")}, {Range: netip.MustParsePrefix("10.8.1.0/24")}},
-			machines: []netip.Addr{netip.MustParseAddr("10.8.2.2")},
+		plan := addressplan.Plan{
+			Self: withPools("east", 1, "10.1.0.0/16"), Pool: addressplan.DefaultPool,
+			Others:   []records.Peer{{Cluster: north, RealIPs: identity.RealIPs{CIDRs: north.DeclaredCIDRs}}},
+			Local:    []addressplan.Network{{Range: netip.MustParsePrefix("192.168.1.0/24")}, {Range: netip.MustParsePrefix("10.8.1.0/24")}},
+			Machines: []netip.Addr{netip.MustParseAddr("10.8.2.2")},
 		}
-		plan.local = append(plan.local, Network{Range: netip.MustParsePrefix("10.9.1.0/24"), Pods: true})
-		plan.local = append(plan.local, Network{Range: rangesOf("172.16.0.0/12")[0]}, Network{Range: rangesOf("100.68.0.0/14")[0]})
-		plan.machines = append(plan.machines, netip.MustParseAddr("100.68.0.2"))
-		a, err := plan.assign(Peer{Path: c.path, RealIPs: wantsRealIPs}, c.peer)
-		why := strings.Join(a.rejected, ";")
-		record := Peer{Cluster: c.peer, Aliases: a.aliases, RealIPs: a.real}
-		if err != nil || fmt.Sprint(a.real.CIDRs) != "["+c.real+"]" || !strings.Contains(why, c.why) ||
-			(c.why == "" && record.HasPodAliases()) || !record.Settled(c.peer, plan.self) {
+		plan.Local = append(plan.Local, addressplan.Network{Range: netip.MustParsePrefix("10.9.1.0/24"), Pods: true})
+		plan.Local = append(plan.Local, addressplan.Network{Range: rangesOf("172.16.0.0/12")[0]}, addressplan.Network{Range: rangesOf("100.68.0.0/14")[0]})
+		plan.Machines = append(plan.Machines, netip.MustParseAddr("100.68.0.2"))
+		a, err := plan.Assign(records.Peer{Path: c.path, RealIPs: addressplan.WantsRealIPs}, c.peer)
+		why := strings.Join(a.Rejected, ";")
+		record := records.Peer{Cluster: c.peer, Aliases: a.Aliases, RealIPs: a.Real}
+		if err != nil || fmt.Sprint(a.Real.CIDRs) != "["+c.real+"]" || !strings.Contains(why, c.why) ||
+			(c.why == "" && record.HasPodAliases()) || !record.Settled(c.peer, plan.Self) {
 			t.Errorf("%s: %+v, %v", name, a, err)
 		}
 	}
@@ -78,10 +80,10 @@ func TestOnlyThisClusterExtendsRealIPs(t *testing.T) {
 		real    string
 		aliased bool
 	}{
-		{PodIPOptions{Mode: PodIPsReal, DryRun: true}, "[10.2.0.0/16]", true},
-		{PodIPOptions{Mode: PodIPsReal}, "[10.2.0.0/16 10.9.0.0/16]", false},
-		{PodIPOptions{Mode: PodIPsAlias}, "[10.2.0.0/16 10.9.0.0/16]", true},
-		{PodIPOptions{Mode: PodIPsAlias, Finish: true}, "[]", true},
+		{PodIPOptions{Mode: addressplan.PodIPsReal, DryRun: true}, "[10.2.0.0/16]", true},
+		{PodIPOptions{Mode: addressplan.PodIPsReal}, "[10.2.0.0/16 10.9.0.0/16]", false},
+		{PodIPOptions{Mode: addressplan.PodIPsAlias}, "[10.2.0.0/16 10.9.0.0/16]", true},
+		{PodIPOptions{Mode: addressplan.PodIPsAlias, Finish: true}, "[]", true},
 	} {
 		_, err := east.Decisions.SetPodIPs(t.Context(), "west", step.PodIPOptions)
 		must(t, err)
@@ -94,7 +96,7 @@ func TestDeclarationSwitchesPodIPs(t *testing.T) {
 	west := newDeclaring(t, "west", 2, describedAs(withPools("west", 2, "10.2.0.0/16")))
 	declareBoth(east, west)
 	sides := map[string]*declaring{"west": east, "east": west}
-	for i, mode := range []PodIPs{PodIPsAlias, PodIPsReal, PodIPsAlias} {
+	for i, mode := range []addressplan.PodIPs{addressplan.PodIPsAlias, addressplan.PodIPsReal, addressplan.PodIPsAlias} {
 		for peer, c := range sides {
 			c.declared.mu.Lock()
 			d := c.declared.all[peer]
@@ -105,7 +107,7 @@ func TestDeclarationSwitchesPodIPs(t *testing.T) {
 		}
 		converge(t, east, west)
 		for peer, c := range sides {
-			if p := c.peer(peer); p.HasPodAliases() != (mode == PodIPsAlias) || (i == 0 && len(p.RealIPs.CIDRs) > 0) {
+			if p := c.peer(peer); p.HasPodAliases() != (mode == addressplan.PodIPsAlias) || (i == 0 && len(p.RealIPs.CIDRs) > 0) {
 				t.Errorf("with %s, %s has the aliases %v and %+v", mode, peer, p.Aliases, p.RealIPs)
 			}
 		}

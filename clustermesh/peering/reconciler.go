@@ -13,6 +13,12 @@ import (
 	"time"
 
 	"causeway/clustermesh/internal/nodelink"
+	"causeway/clustermesh/peering/addressplan"
+	"causeway/clustermesh/peering/declaration"
+	"causeway/clustermesh/peering/internal/hostport"
+	"causeway/clustermesh/peering/internal/rpc"
+	"causeway/clustermesh/peering/preflight"
+	"causeway/clustermesh/peering/records"
 	"causeway/identity/pki"
 	"causeway/internal/version"
 )
@@ -20,7 +26,7 @@ import (
 const (
 	// checkInterval is how often a working connection is checked.
 	checkInterval = 15 * time.Second
-	// mismatchRetry keeps a wrong secret below the peer's maxFailures.
+	// mismatchRetry keeps a wrong secret below the peer's tokens.MaxFailures.
 	mismatchRetry = 15 * time.Second
 	// The pause after a failed connect doubles within these bounds.
 	firstConnectRetry, lastConnectRetry = 2 * time.Second, time.Minute
@@ -37,10 +43,10 @@ type Reconciler struct {
 
 // declarationState is a Reconciler's state for one declaration.
 type declarationState struct {
-	Declaration
+	declaration.Declaration
 	// record is the state of the peer's record, or empty for none.
-	record State
-	last   Standing
+	record records.State
+	last   declaration.Standing
 	next   time.Time
 	pause  time.Duration
 	// rank is the peer's, if this cluster is to join it in this round.
@@ -71,7 +77,7 @@ func NewReconciler(h *Holder) *Reconciler {
 // Reconcile runs one round, and reports the standing of each declaration at least
 // once, but never concurrently. Call it every few seconds: it keeps its own
 // backoff for each peer.
-func (r *Reconciler) Reconcile(ctx context.Context, all []Declaration, report func(peer string, s Standing)) {
+func (r *Reconciler) Reconcile(ctx context.Context, all []declaration.Declaration, report func(peer string, s declaration.Standing)) {
 	pending, err := r.mark(ctx, all)
 	if err == nil {
 		err = r.notePeers(ctx, all)
@@ -86,12 +92,12 @@ func (r *Reconciler) Reconcile(ctx context.Context, all []Declaration, report fu
 		}
 		t.Declaration, t.rank, r.tracked[d.Peer] = d, nil, t
 		if err != nil {
-			t.last = *standing(ReasonPending, "this cluster's etcd is not ready: %s", err)
+			t.last = *declaration.NewStanding(declaration.ReasonPending, "this cluster's etcd is not ready: %s", err)
 			t.next = time.Time{}
 			continue
 		}
 		if err := pending[d.Peer]; err != nil {
-			t.last = *standing(ReasonPending, "%s", err)
+			t.last = *declaration.NewStanding(declaration.ReasonPending, "%s", err)
 			t.next = time.Time{}
 			continue
 		}
@@ -117,16 +123,16 @@ func (r *Reconciler) Reconcile(ctx context.Context, all []Declaration, report fu
 
 // notePeers ends the backoff of failed connects when the set of peers changes. That
 // may have resolved a conflict, and join must choose among all candidates.
-func (r *Reconciler) notePeers(ctx context.Context, all []Declaration) error {
+func (r *Reconciler) notePeers(ctx context.Context, all []declaration.Declaration) error {
 	peers, err := r.syncRecords(ctx, func(peer string) bool {
-		return slices.ContainsFunc(all, func(d Declaration) bool { return d.Peer == peer })
+		return slices.ContainsFunc(all, func(d declaration.Declaration) bool { return d.Peer == peer })
 	})
 	if err != nil || slices.Equal(peers, r.peers) {
 		return err
 	}
 	r.peers = peers
 	for _, t := range r.tracked {
-		if t.last.Reason == ReasonConflict {
+		if t.last.Reason == declaration.ReasonConflict {
 			t.next = time.Time{}
 			t.pause = 0
 		}
@@ -141,9 +147,9 @@ func compareRanks(rankA uint32, a string, rankB uint32, b string) int {
 
 // observe updates t, unless it is backing off and its record has not changed.
 func (r *Reconciler) observe(ctx context.Context, t *declarationState) {
-	p, found, err := r.h.records.get(ctx, t.Peer)
+	p, found, err := r.h.records.Get(ctx, t.Peer)
 	if err != nil {
-		t.last = *standing(ReasonPending, "%s", err)
+		t.last = *declaration.NewStanding(declaration.ReasonPending, "%s", err)
 		t.next = time.Time{}
 		return
 	}
@@ -156,12 +162,12 @@ func (r *Reconciler) observe(ctx context.Context, t *declarationState) {
 	}
 	t.record = p.State
 	t.next = time.Time{}
-	if t.Unknown != nil && p.State == Connected {
+	if t.Unknown != nil && p.State == records.Connected {
 		t.last = *r.onlyNarrow(ctx, t.Declaration, p.Peer)
-		t.last.PeerID, t.last.Path, t.last.PeerCA = p.Cluster.ID, p.Choice(), p.pinnedCA().String()
+		t.last.PeerID, t.last.Path, t.last.PeerCA = p.Cluster.ID, p.Choice(), p.PinnedCA().String()
 		return
 	}
-	if p.State == Connected && replaceable(p.Peer, r.h.Now()) {
+	if p.State == records.Connected && records.Replaceable(p.Peer, r.h.Now()) {
 		// Pod traffic outlasts the certificates.
 		if err := errors.Join(r.applyScope(ctx, t, p.Peer), r.applyRelay(ctx, t.Declaration, p.Peer),
 			r.applyLabels(ctx, t, p.Peer)); err != nil {
@@ -169,17 +175,17 @@ func (r *Reconciler) observe(ctx context.Context, t *declarationState) {
 		}
 	}
 	invalid := t.Check(r.h.Self.Cluster)
-	switch current := found && !replaceable(p.Peer, r.h.Now()); {
-	case current && p.State == Connected:
+	switch current := found && !records.Replaceable(p.Peer, r.h.Now()); {
+	case current && p.State == records.Connected:
 		r.check(ctx, t, p.Peer)
 	case current:
-		t.last = *standing(ReasonConnecting, "verifying the connection with cluster %s", t.Peer)
+		t.last = *declaration.NewStanding(declaration.ReasonConnecting, "verifying the connection with cluster %s", t.Peer)
 	case invalid != nil:
 		t.last = *invalid
 	case !r.h.cfg.NodeCredentials:
-		t.last = *standing(ReasonSharedCredentials,
+		t.last = *declaration.NewStanding(declaration.ReasonSharedCredentials,
 			"Peering resources require per-node credentials: migrate this cluster, or use clustermesh connect")
-	case t.passive():
+	case t.Passive():
 		r.await(ctx, t)
 	default:
 		r.negotiate(ctx, t)
@@ -187,17 +193,17 @@ func (r *Reconciler) observe(ctx context.Context, t *declarationState) {
 }
 
 // check asks a connected peer whether the connection works.
-func (r *Reconciler) check(ctx context.Context, t *declarationState, p Peer) {
+func (r *Reconciler) check(ctx context.Context, t *declarationState, p records.Peer) {
 	scopeErr := errors.Join(r.applyScope(ctx, t, p), r.applyLabels(ctx, t, p))
 	// A new address in the spec restores a link that has lost all others.
-	if p.Transit != nil && checkEndpoints(t.transit()) == nil && t.Version != t.applied {
-		if fresh := except(t.transit(), p.Transit.Addresses); len(fresh) == 0 ||
+	if p.Transit != nil && hostport.CheckList(t.TransitAddresses()) == nil && t.Version != t.applied {
+		if fresh := hostport.Except(t.TransitAddresses(), p.Transit.Addresses); len(fresh) == 0 ||
 			r.h.locator.addTransit(ctx, p, fresh, true) == nil {
 			t.applied = t.Version
 		}
 	}
 	if err := r.applyRelay(ctx, t.Declaration, p); err != nil {
-		t.last.Reason, t.last.Message = ReasonPending, nodelink.Sanitize("cannot apply spec.relay: "+err.Error())
+		t.last.Reason, t.last.Message = declaration.ReasonPending, nodelink.Sanitize("cannot apply spec.relay: "+err.Error())
 		return
 	}
 	if scopeErr == nil {
@@ -210,28 +216,28 @@ func (r *Reconciler) check(ctx context.Context, t *declarationState, p Peer) {
 		t.unpairedSince = time.Time{}
 	}
 	switch {
-	case errors.Is(err, ErrLeft):
-		t.last = *standing(ReasonPeerDisconnected, "cluster %s has disconnected this cluster", t.Peer)
+	case errors.Is(err, records.ErrLeft):
+		t.last = *declaration.NewStanding(declaration.ReasonPeerDisconnected, "cluster %s has disconnected this cluster", t.Peer)
 		return
 	case scopeErr != nil:
-		t.last = *standing(ReasonScopeNotApplied, "%s", scopeErr)
+		t.last = *declaration.NewStanding(declaration.ReasonScopeNotApplied, "%s", scopeErr)
 	case err != nil:
 		t.last = *r.diagnose(ctx, t, p, err)
-		if t.last.Reason == ReasonConnecting {
+		if t.last.Reason == declaration.ReasonConnecting {
 			return // the connection has ended
 		}
 		r.followSpec(ctx, t.Declaration, p)
 	case t.pathErr != nil:
-		t.last = *standing(ReasonPathChangeFailed, "%s", t.pathErr)
+		t.last = *declaration.NewStanding(declaration.ReasonPathChangeFailed, "%s", t.pathErr)
 	case podIPsErr != nil:
-		t.last = *standing(ReasonPodIPsNotApplied, "%s", podIPsErr)
+		t.last = *declaration.NewStanding(declaration.ReasonPodIPsNotApplied, "%s", podIPsErr)
 	case p.Change != nil:
-		t.last = *standing(ReasonConnecting, "the path to cluster %s is being changed", t.Peer)
+		t.last = *declaration.NewStanding(declaration.ReasonConnecting, "the path to cluster %s is being changed", t.Peer)
 	case len(theirs.Problems) > 0:
-		t.last = *standing(ReasonDegraded, "run clustermesh troubleshoot %s: that cluster reports: %s",
+		t.last = *declaration.NewStanding(declaration.ReasonDegraded, "run clustermesh troubleshoot %s: that cluster reports: %s",
 			t.Peer, theirs.Problems[0])
 	default:
-		t.last = *standing(ReasonConnected, "connected with cluster %s since %s", t.Peer, formatTime(p.Since))
+		t.last = *declaration.NewStanding(declaration.ReasonConnected, "connected with cluster %s since %s", t.Peer, records.FormatTime(p.Since))
 		t.last.Message += ", path: " + describePath(ctx, r.h.agents, p)
 		if t.Scope.Limited() {
 			t.last.Message += fmt.Sprintf(", scope: %.300s", t.Scope)
@@ -239,7 +245,7 @@ func (r *Reconciler) check(ctx context.Context, t *declarationState, p Peer) {
 		t.next = r.h.Now().Add(checkInterval)
 		t.pause = 0
 	}
-	t.last.PeerID, t.last.Path, t.last.PeerCA = p.Cluster.ID, p.Choice(), p.pinnedCA().String()
+	t.last.PeerID, t.last.Path, t.last.PeerCA = p.Cluster.ID, p.Choice(), p.PinnedCA().String()
 }
 
 // await describes a declaration without addresses.
@@ -247,17 +253,17 @@ func (r *Reconciler) await(ctx context.Context, t *declarationState) {
 	self := r.h.Self.Cluster
 	switch local, err := r.h.agents.describe(ctx); {
 	case err != nil:
-		t.last = *standing(ReasonPending, "this cluster's agents are not ready: %s", err)
-	case t.record == Left:
-		t.last = *standing(ReasonPeerDisconnected, "cluster %s has disconnected this cluster: to reconnect, "+
+		t.last = *declaration.NewStanding(declaration.ReasonPending, "this cluster's agents are not ready: %s", err)
+	case t.record == records.Left:
+		t.last = *declaration.NewStanding(declaration.ReasonPeerDisconnected, "cluster %s has disconnected this cluster: to reconnect, "+
 			"create the Peering %s there; otherwise delete this one",
 			t.Peer, self)
 	case len(local.ownTransit()) == 0:
-		t.last = *standing(ReasonWaitingForPeer,
+		t.last = *declaration.NewStanding(declaration.ReasonWaitingForPeer,
 			"the spec has no endpoints, so cluster %s must dial this one, which has no transit address yet: %s",
-			t.Peer, howToExpose)
+			t.Peer, preflight.HowToExpose)
 	default:
-		t.last = *standing(ReasonWaitingForPeer,
+		t.last = *declaration.NewStanding(declaration.ReasonWaitingForPeer,
 			"waiting for cluster %s to dial this one: the Peering %s there needs spec.transitEndpoints %s",
 			t.Peer, self, strings.Join(local.ownTransit(), ", "))
 	}
@@ -268,10 +274,10 @@ func (r *Reconciler) negotiate(ctx context.Context, t *declarationState) {
 	self := r.h.Self.Cluster
 	own, err := r.h.rank(ctx, t.Peer)
 	if err != nil {
-		t.last = *standing(ReasonPending, "this cluster's agents are not ready: %s", err)
+		t.last = *declaration.NewStanding(declaration.ReasonPending, "this cluster's agents are not ready: %s", err)
 		return
 	}
-	err = r.h.pair(ctx, t.Declaration, false, func(resp *PairResponse) error {
+	err = r.h.pair(ctx, t.Declaration, false, func(resp *rpc.PairResponse) error {
 		switch {
 		case len(resp.GetPinnedAuthority()) == len(pki.Fingerprint{}):
 			t.last = *rejectedCA(self, t.Peer, resp)
@@ -279,13 +285,13 @@ func (r *Reconciler) negotiate(ctx context.Context, t *declarationState) {
 			(resp.GetCannotDial() && len(t.TransitEndpoints) > 0):
 			t.rank = new(resp.GetRank())
 			if t.pause == 0 { // a retry keeps showing the last failure
-				t.last = *standing(ReasonConnecting, "joining cluster %s", t.Peer)
+				t.last = *declaration.NewStanding(declaration.ReasonConnecting, "joining cluster %s", t.Peer)
 			}
 		case resp.GetProblem() != "":
-			t.last = *standing(ReasonWaitingForPeer, "cluster %s failed to join this one, and reports: %s",
+			t.last = *declaration.NewStanding(declaration.ReasonWaitingForPeer, "cluster %s failed to join this one, and reports: %s",
 				t.Peer, resp.GetProblem())
 		default:
-			t.last = *standing(ReasonWaitingForPeer,
+			t.last = *declaration.NewStanding(declaration.ReasonWaitingForPeer,
 				"waiting for cluster %s to join: if it does not, see the status of the Peering %s there", t.Peer, self)
 		}
 		return nil
@@ -296,8 +302,8 @@ func (r *Reconciler) negotiate(ctx context.Context, t *declarationState) {
 }
 
 func (r *Reconciler) contactFailed(t *declarationState, err error) {
-	t.last = *contactFailed(r.h.Self.Cluster, t.Peer, t.record == Left, err)
-	if t.last.Reason == ReasonSecretMismatch || t.last.Reason == ReasonPeerTooOld {
+	t.last = *contactFailed(r.h.Self.Cluster, t.Peer, t.record == records.Left, err)
+	if t.last.Reason == declaration.ReasonSecretMismatch || t.last.Reason == declaration.ReasonPeerTooOld {
 		t.next = r.h.Now().Add(mismatchRetry)
 	}
 }
@@ -308,8 +314,8 @@ func (r *Reconciler) join(ctx context.Context, t *declarationState) {
 	ctx, cancel := context.WithTimeout(ctx, pairConnectTimeout)
 	defer cancel()
 	var failure error
-	err := r.h.pair(ctx, t.Declaration, true, func(resp *PairResponse) error {
-		path, ok := t.Path.narrowed(PathChoice(resp.GetPath()))
+	err := r.h.pair(ctx, t.Declaration, true, func(resp *rpc.PairResponse) error {
+		path, ok := t.Path.Narrowed(records.PathChoice(resp.GetPath()))
 		if !ok {
 			failure = &ConflictError{Cluster: t.Peer, Conflicts: []string{
 				fmt.Sprintf("spec.path is %s here and %.40s there: use the same path in both Peerings",
@@ -326,7 +332,7 @@ func (r *Reconciler) join(ctx context.Context, t *declarationState) {
 		if failure != nil {
 			return nil
 		}
-		options.aliasPodIPs = t.PodIPs == PodIPsAlias
+		options.aliasPodIPs = t.PodIPs == addressplan.PodIPsAlias
 		failure = r.h.Connect(ctx, resp.GetToken(), options, func(e Event) {
 			if e.Notice || e.Stage == StageRenumber {
 				r.h.Log.Info(e.Text, "cluster", t.Peer)
@@ -346,12 +352,12 @@ func (r *Reconciler) join(ctx context.Context, t *declarationState) {
 	}
 }
 
-func connectFailed(err error) *Standing {
+func connectFailed(err error) *declaration.Standing {
 	if errors.Is(err, version.ErrUnsupported) {
-		return standing(ReasonPeerTooOld, "%s", err)
+		return declaration.NewStanding(declaration.ReasonPeerTooOld, "%s", err)
 	}
-	if _, conflict := errors.AsType[*ConflictError](err); conflict || reasonIn(err) == Refusal_CONFLICT {
-		return standing(ReasonConflict, "%s", err)
+	if _, conflict := errors.AsType[*ConflictError](err); conflict || rpc.ReasonIn(err) == rpc.Refusal_CONFLICT {
+		return declaration.NewStanding(declaration.ReasonConflict, "%s", err)
 	}
-	return standing(ReasonConnectFailed, "%s", err)
+	return declaration.NewStanding(declaration.ReasonConnectFailed, "%s", err)
 }

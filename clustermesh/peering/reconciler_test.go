@@ -18,6 +18,10 @@ import (
 	"google.golang.org/grpc/credentials"
 
 	"causeway/clustermesh/internal/nodelink"
+	"causeway/clustermesh/peering/declaration"
+	"causeway/clustermesh/peering/internal/rpc"
+	"causeway/clustermesh/peering/records"
+	"causeway/clustermesh/peering/tokens"
 	"causeway/identity"
 	"causeway/identity/pki"
 	"causeway/internal/dev/testenv"
@@ -29,13 +33,13 @@ const testSecret = "7Qm2xV9kLp4sWd8fHj3nRb6tYc1gZa5e"
 // declarations stands in for the API server.
 type declarations struct {
 	mu  sync.Mutex
-	all map[string]Declaration
+	all map[string]declaration.Declaration
 	// epoch and epochStart are as in Origin.
 	epoch      string
 	epochStart time.Time
 }
 
-func (s *declarations) Lookup(_ context.Context, peer string) (Declaration, bool) {
+func (s *declarations) Lookup(_ context.Context, peer string) (declaration.Declaration, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	d, found := s.all[peer]
@@ -51,7 +55,7 @@ func (s *declarations) Deleted(ctx context.Context, peer string) bool {
 type declaring struct {
 	*holderCluster
 	reconciler *Reconciler
-	standings  map[string]Standing
+	standings  map[string]declaration.Standing
 }
 
 func newDeclaring(t *testing.T, name string, id identity.ClusterID, options ...func(*cluster)) *declaring {
@@ -65,9 +69,9 @@ func (c *declaring) declare(peer, secret string, endpoints ...string) {
 	c.declared.mu.Lock()
 	defer c.declared.mu.Unlock()
 	if c.declared.all == nil {
-		c.declared.all = map[string]Declaration{}
+		c.declared.all = map[string]declaration.Declaration{}
 	}
-	c.declared.all[peer] = Declaration{
+	c.declared.all[peer] = declaration.Declaration{
 		Peer: peer, Secret: []byte(secret), Endpoints: endpoints, Version: strings.Join(endpoints, ","),
 	}
 }
@@ -88,8 +92,8 @@ func (c *declaring) round() {
 	for _, t := range c.reconciler.tracked {
 		t.next = time.Time{}
 	}
-	c.standings = map[string]Standing{}
-	c.reconciler.Reconcile(c.t.Context(), slices.Collect(maps.Values(c.declared.all)), func(peer string, s Standing) {
+	c.standings = map[string]declaration.Standing{}
+	c.reconciler.Reconcile(c.t.Context(), slices.Collect(maps.Values(c.declared.all)), func(peer string, s declaration.Standing) {
 		c.standings[peer] = s
 	})
 }
@@ -115,7 +119,7 @@ func converge(t *testing.T, clusters ...*declaring) {
 		pending = nil
 		for _, c := range clusters {
 			for _, s := range c.standings {
-				if s.Reason != ReasonConnected {
+				if s.Reason != declaration.ReasonConnected {
 					pending = append(pending, c.Self.Cluster+": "+s.Reason+": "+s.Message)
 				}
 			}
@@ -133,7 +137,7 @@ func TestDeclaredPeersConnectAndDisconnect(t *testing.T) {
 		b := newDeclaring(t, order[1], 2)
 		_, at, _ := net.SplitHostPort(b.endpoint)
 		a.declare(order[1], testSecret, port.Reserve(t), "localhost:"+at)
-		a.want(order[1], ReasonWaitingForPeer, "no Peering named "+order[0])
+		a.want(order[1], declaration.ReasonWaitingForPeer, "no Peering named "+order[0])
 		b.declare(order[0], testSecret, a.endpoint)
 		converge(t, a, b)
 		if id := a.standings[order[1]].PeerID; id != 2 {
@@ -149,13 +153,13 @@ func TestDeclaredPeersConnectAndDisconnect(t *testing.T) {
 		a.undeclare(order[1])
 		a.reconciler = NewReconciler(a.holder)
 		a.round()
-		b.want(order[0], ReasonPeerDisconnected, "create the Peering")
+		b.want(order[0], declaration.ReasonPeerDisconnected, "create the Peering")
 		if users := slices.Concat(a.readers(), b.readers()); len(users) > 0 || a.state(order[1]) != "" {
 			t.Errorf("after the deletion there are the users %v, and the peer is %q", users, a.state(order[1]))
 		}
 		declareBoth(a, b)
 		converge(t, a, b)
-		if log := a.logged() + b.logged(); strings.Contains(log, testSecret) || strings.Contains(log, TokenPrefix) {
+		if log := a.logged() + b.logged(); strings.Contains(log, testSecret) || strings.Contains(log, tokens.Prefix) {
 			t.Errorf("a secret is in the log:\n%s", log)
 		}
 	}
@@ -191,10 +195,10 @@ func TestDeclarationAdoptsAPeerAndJoinsItsMesh(t *testing.T) {
 		t.Errorf("west has reconnected north, or east has it as %q", east.state("north"))
 	}
 	north.stopHolder()
-	west.want("north", ReasonPeerUnreachable, "troubleshoot north")
+	west.want("north", declaration.ReasonPeerUnreachable, "troubleshoot north")
 	west.undeclare("north")
 	west.round()
-	if west.state("north") != "" || west.state("east") != Connected {
+	if west.state("north") != "" || west.state("east") != records.Connected {
 		t.Errorf("west has north as %q and east as %q", west.state("north"), west.state("east"))
 	}
 }
@@ -205,37 +209,37 @@ func TestStandingsSayWhatToFix(t *testing.T) {
 	west := newDeclaring(t, "west", 2, needy)
 	shared := newCluster(t, "shared", 3)
 	for _, c := range []struct{ peer, secret, endpoint, reason, text string }{
-		{"east", testSecret, west.endpoint, ReasonInvalidSpec, "is this cluster"},
-		{"west", testSecret, "host:0", ReasonInvalidSpec, "port"},
-		{"west", testSecret[1:], west.endpoint, ReasonSecretTooWeak, "32"},
-		{"west", strings.Repeat("ab", 20), west.endpoint, ReasonSecretTooWeak, "random"},
-		{"west", testSecret, port.Reserve(t), ReasonPeerUnreachable, "refused"},
-		{"north", testSecret, west.endpoint, ReasonPeerUnreachable, "west"},
-		{"shared", testSecret, shared.endpoint, ReasonPeerTooOld, "per-node credentials"},
+		{"east", testSecret, west.endpoint, declaration.ReasonInvalidSpec, "is this cluster"},
+		{"west", testSecret, "host:0", declaration.ReasonInvalidSpec, "port"},
+		{"west", testSecret[1:], west.endpoint, declaration.ReasonSecretTooWeak, "32"},
+		{"west", strings.Repeat("ab", 20), west.endpoint, declaration.ReasonSecretTooWeak, "random"},
+		{"west", testSecret, port.Reserve(t), declaration.ReasonPeerUnreachable, "refused"},
+		{"north", testSecret, west.endpoint, declaration.ReasonPeerUnreachable, "west"},
+		{"shared", testSecret, shared.endpoint, declaration.ReasonPeerTooOld, "per-node credentials"},
 	} {
 		east.declare(c.peer, c.secret, c.endpoint)
 		east.want(c.peer, c.reason, c.text)
 		east.undeclare(c.peer)
 	}
 	declareBoth(east, west)
-	west.want("east", ReasonConflict, "lacks telepathy")
+	west.want("east", declaration.ReasonConflict, "lacks telepathy")
 	west.declared.mu.Lock()
-	west.declared.all["east"] = Declaration{
+	west.declared.all["east"] = declaration.Declaration{
 		Peer: "east", Endpoints: []string{east.endpoint}, SecretErr: errors.New("no Secret"),
 	}
 	west.declared.mu.Unlock()
-	west.want("east", ReasonSecretMissing, "no Secret")
-	east.want("west", ReasonWaitingForPeer, "not accepted")
+	west.want("east", declaration.ReasonSecretMissing, "no Secret")
+	east.want("west", declaration.ReasonWaitingForPeer, "not accepted")
 
 	west.declare("east", testSecret+"x", east.endpoint)
-	for range maxFailures {
-		east.want("west", ReasonSecretMismatch, "same secret")
+	for range tokens.MaxFailures {
+		east.want("west", declaration.ReasonSecretMismatch, "same secret")
 	}
 	west.declare("east", testSecret, east.endpoint)
-	east.want("west", ReasonSecretMismatch, "") // The address is rate-limited.
-	west.clock.set(failureWindow + time.Second)
-	east.want("west", ReasonWaitingForPeer, "to join")
-	if tokens := mustGet[[]TokenRecord](t)(west.Tokens(t.Context())); len(tokens)+len(west.readers()) > 0 {
+	east.want("west", declaration.ReasonSecretMismatch, "") // The address is rate-limited.
+	west.clock.set(tokens.FailureWindow + time.Second)
+	east.want("west", declaration.ReasonWaitingForPeer, "to join")
+	if tokens := mustGet[[]tokens.Record](t)(west.Tokens(t.Context())); len(tokens)+len(west.readers()) > 0 {
 		t.Errorf("west has the tokens %v and the users %v", tokens, west.readers())
 	}
 }
@@ -271,25 +275,25 @@ func TestProofIsUselessToAnInterceptor(t *testing.T) {
 		copying.Wait()
 	})
 	west.declare("east", testSecret, listener.Addr().String())
-	west.want("east", ReasonSecretMismatch, "intercepted")
+	west.want("east", declaration.ReasonSecretMismatch, "intercepted")
 }
 
 // reflector answers with the caller's own proof.
-type reflector struct{ UnimplementedPairingServer }
+type reflector struct{ rpc.UnimplementedPairingServer }
 
-func (reflector) Pair(req *PairRequest, stream grpc.ServerStreamingServer[PairResponse]) error {
-	return stream.Send(&PairResponse{Proof: req.GetProof(), Rank: rankHasPeers})
+func (reflector) Pair(req *rpc.PairRequest, stream grpc.ServerStreamingServer[rpc.PairResponse]) error {
+	return stream.Send(&rpc.PairResponse{Proof: req.GetProof(), Rank: rankHasPeers})
 }
 
 func TestServerMustProveTheSecret(t *testing.T) {
 	config, listener := impostor(t, "east")
 	g := grpc.NewServer(grpc.Creds(credentials.NewTLS(config)))
-	RegisterPairingServer(g, reflector{})
+	rpc.RegisterPairingServer(g, reflector{})
 	go func() { _ = g.Serve(listener) }()
 	defer g.Stop()
 	west := newDeclaring(t, "west", 2)
 	west.declare("east", testSecret, listener.Addr().String())
-	west.want("east", ReasonSecretMismatch, "")
+	west.want("east", declaration.ReasonSecretMismatch, "")
 }
 
 func TestPairingTokenIsForOneCA(t *testing.T) {
@@ -297,10 +301,10 @@ func TestPairingTokenIsForOneCA(t *testing.T) {
 	west := newDeclaring(t, "west", 2)
 	twin := newCluster(t, "west", 3)
 	declareBoth(east, west)
-	must(t, west.holder.pair(t.Context(), west.declared.all["east"], true, func(resp *PairResponse) error {
+	must(t, west.holder.pair(t.Context(), west.declared.all["east"], true, func(resp *rpc.PairResponse) error {
 		_, err := twin.connect(resp.GetToken(), ConnectOptions{})
 		wantError(t, err, "another CA")
-		token := mustGet[Token](t)(ParseToken(resp.GetToken()))
+		token := mustGet[tokens.Token](t)(tokens.Parse(resp.GetToken()))
 		if token.Authority != pki.FingerprintOf(east.authority.Cert) {
 			t.Error("the token does not pin east's CA")
 		}

@@ -18,6 +18,12 @@ import (
 	"google.golang.org/grpc/status"
 
 	"causeway/clustermesh/internal/nodelink"
+	"causeway/clustermesh/peering/internal/peeringtest"
+	"causeway/clustermesh/peering/internal/rpc"
+	"causeway/clustermesh/peering/peercheck"
+	"causeway/clustermesh/peering/peerstore"
+	"causeway/clustermesh/peering/records"
+	"causeway/clustermesh/peering/tokens"
 	"causeway/identity"
 	"causeway/identity/pki"
 	"causeway/internal/dev/testenv"
@@ -33,14 +39,14 @@ func TestConnectRefused(t *testing.T) {
 	prod := newCluster(t, "prod", 3)
 	prod.Mesh = "prod"
 	namesake := newCluster(t, "east", 4)
-	deleted := west.token(TokenOptions{})
-	parsed, err := ParseToken(deleted)
+	deleted := west.token(tokens.Options{})
+	parsed, err := tokens.Parse(deleted)
 	must(t, err)
 	must(t, west.DeleteToken(t.Context(), parsed.ID))
-	wrong, err := ParseToken(west.token(TokenOptions{}))
+	wrong, err := tokens.Parse(west.token(tokens.Options{}))
 	must(t, err)
 	wrong.Secret[0]++
-	elsewhere, err := ParseToken(west.token(TokenOptions{}))
+	elsewhere, err := tokens.Parse(west.token(tokens.Options{}))
 	must(t, err)
 	elsewhere.Cluster = "north"
 	for _, tc := range []struct {
@@ -49,9 +55,9 @@ func TestConnectRefused(t *testing.T) {
 	}{
 		{"malformed", "hello", []string{"not a token"}},
 		{"cut", deleted[:len(deleted)-3], []string{"truncated or mistyped"}},
-		{"of this cluster", east.token(TokenOptions{}), []string{"the token is of this very cluster, east"}},
-		{"of another mesh", prod.token(TokenOptions{}), []string{"mesh prod", "this cluster is in mesh causeway"}},
-		{"of a namesake", namesake.token(TokenOptions{}), []string{"both clusters are named east"}},
+		{"of this cluster", east.token(tokens.Options{}), []string{"the token is of this very cluster, east"}},
+		{"of another mesh", prod.token(tokens.Options{}), []string{"mesh prod", "this cluster is in mesh causeway"}},
+		{"of a namesake", namesake.token(tokens.Options{}), []string{"both clusters are named east"}},
 		{"deleted", deleted, []string{"unknown token", "create a new one"}},
 		{"with another secret", wrong.String(), []string{"unknown token"}},
 		{"of a cluster that is not there", elsewhere.String(), []string{"cluster north cannot be reached", "certificate"}},
@@ -73,7 +79,7 @@ func TestConnectRefused(t *testing.T) {
 func TestExpiredToken(t *testing.T) {
 	west := newCluster(t, "west", 2)
 	east := newCluster(t, "east", 1)
-	text := west.token(TokenOptions{TTL: time.Minute})
+	text := west.token(tokens.Options{TTL: time.Minute})
 	both := func(ahead time.Duration) {
 		west.clock.set(ahead)
 		east.clock.set(ahead)
@@ -101,13 +107,13 @@ func TestExpiredToken(t *testing.T) {
 func TestCreateTokenRefuses(t *testing.T) {
 	west := newCluster(t, "west", 2)
 	for _, ttl := range []time.Duration{time.Second, 25 * time.Hour, -time.Minute} {
-		_, err := west.CreateToken(t.Context(), TokenOptions{TTL: ttl})
+		_, err := west.CreateToken(t.Context(), tokens.Options{TTL: ttl})
 		wantError(t, err, "must be between 10s and 24h")
 	}
 	wantError(t, west.DeleteToken(t.Context(), "nothing"), "not a token ID")
-	wantError(t, west.DeleteToken(t.Context(), newToken().ID), "there is no token")
+	wantError(t, west.DeleteToken(t.Context(), tokens.New().ID), "there is no token")
 	west.Endpoints = func() []string { return nil }
-	_, err := west.CreateToken(t.Context(), TokenOptions{})
+	_, err := west.CreateToken(t.Context(), tokens.Options{})
 	wantError(t, err, "0 endpoints", "peering.endpoints")
 }
 
@@ -116,7 +122,7 @@ func TestCreateTokenRefuses(t *testing.T) {
 func TestTokensAreForgotten(t *testing.T) {
 	west := newCluster(t, "west", 2)
 	east := newCluster(t, "east", 1)
-	text := west.token(TokenOptions{})
+	text := west.token(tokens.Options{})
 	if _, err := east.connect(text, ConnectOptions{}); err != nil {
 		t.Fatal(err)
 	}
@@ -124,19 +130,19 @@ func TestTokensAreForgotten(t *testing.T) {
 	if err != nil || len(listed) != 1 || listed[0].UsedBy != "east" || listed[0].Node != "node1" {
 		t.Fatalf("%+v, %v", listed, err)
 	}
-	stored, err := west.Store.Get(t.Context(), tokenKey(listed[0].ID))
+	stored, err := west.Store.Get(t.Context(), tokens.Key(listed[0].ID))
 	must(t, err)
-	token, err := ParseToken(text)
+	token, err := tokens.Parse(text)
 	must(t, err)
-	if strings.Contains(string(stored.Value), string(encode(token.Secret))) {
+	if strings.Contains(string(stored.Value), string(records.Encode(token.Secret))) {
 		t.Error("the record holds the secret")
 	}
 	west.clock.set(2 * time.Hour)
 	if listed, err := west.Tokens(t.Context()); err != nil || len(listed) != 0 {
 		t.Errorf("after two hours: %+v, %v", listed, err)
 	}
-	west.token(TokenOptions{})
-	if entries, err := west.Store.List(t.Context(), tokensPrefix); err != nil || len(entries) != 1 {
+	west.token(tokens.Options{})
+	if entries, err := west.Store.List(t.Context(), tokens.KeyPrefix); err != nil || len(entries) != 1 {
 		t.Errorf("%d records are left, %v", len(entries), err)
 	}
 }
@@ -164,7 +170,7 @@ func TestManInTheMiddle(t *testing.T) {
 		connections++
 		read += n
 	})
-	token, err := ParseToken(west.token(TokenOptions{}))
+	token, err := tokens.Parse(west.token(tokens.Options{}))
 	must(t, err)
 	token.Endpoints = []string{listener.Addr().String()}
 	e, err := east.connect(token.String(), ConnectOptions{})
@@ -206,9 +212,9 @@ func TestManInTheMiddle(t *testing.T) {
 
 // joinRequest runs a connect's preflight, and returns the Join request that would
 // follow.
-func joinRequest(t testing.TB, joiner *cluster, text string) (*connect, *JoinRequest) {
+func joinRequest(t testing.TB, joiner *cluster, text string) (*connect, *rpc.JoinRequest) {
 	t.Helper()
-	token, err := ParseToken(text)
+	token, err := tokens.Parse(text)
 	must(t, err)
 	c := joiner.newConnect(token)
 	must(t, c.preflight(t.Context()))
@@ -219,15 +225,15 @@ func joinRequest(t testing.TB, joiner *cluster, text string) (*connect, *JoinReq
 	must(t, err)
 	request, _, err := pki.NewRequest()
 	must(t, err)
-	return c, &JoinRequest{
-		Token: c.credential(), Joiner: c.own.message(), Certificate: cert, Request: request, UsedIds: &UsedIDs{},
+	return c, &rpc.JoinRequest{
+		Token: c.credential(), Joiner: c.own.Message(), Certificate: cert, Request: request, UsedIds: &rpc.UsedIDs{},
 	}
 }
 
 func TestReplay(t *testing.T) {
 	west := newCluster(t, "west", 2)
 	east := newCluster(t, "east", 1)
-	c, req := joinRequest(t, east, west.token(TokenOptions{}))
+	c, req := joinRequest(t, east, west.token(tokens.Options{}))
 	_, err := c.link.Join(t.Context(), req)
 	must(t, err)
 	users := west.readers()
@@ -247,13 +253,13 @@ func TestTwoWithOneToken(t *testing.T) {
 	var arrived sync.WaitGroup
 	west := newCluster(t, "west", 2, func(c *cluster) {
 		administer := c.Administer
-		c.Administer = func(ctx context.Context, a *pki.Authority) (Administrator, error) {
+		c.Administer = func(ctx context.Context, a *pki.Authority) (peerstore.Administrator, error) {
 			arrived.Done()
 			arrived.Wait() // until both tokens have been validated
 			return administer(ctx, a)
 		}
 	})
-	text := west.token(TokenOptions{})
+	text := west.token(tokens.Options{})
 	results := make(chan error, 2)
 	arrived.Add(cap(results))
 	for id, name := range []string{"north", "east"} {
@@ -264,11 +270,11 @@ func TestTwoWithOneToken(t *testing.T) {
 	for range cap(results) {
 		if err := <-results; err == nil {
 			accepted++
-		} else if reasonOf(err) != Refusal_TOKEN {
+		} else if rpc.ReasonOf(err) != rpc.Refusal_TOKEN {
 			t.Errorf("refused with %v", err)
 		}
 	}
-	entries, err := west.Store.List(t.Context(), PeersPrefix)
+	entries, err := west.Store.List(t.Context(), records.PeersPrefix)
 	if err != nil || accepted != 1 || len(entries) != 1 || len(west.readers()) != 1 {
 		t.Errorf("%d were accepted, %d records, users %q, %v", accepted, len(entries), west.readers(), err)
 	}
@@ -277,7 +283,7 @@ func TestTwoWithOneToken(t *testing.T) {
 func TestJoinRefuses(t *testing.T) {
 	west := newCluster(t, "west", 2)
 	east := newCluster(t, "east", 1)
-	text := west.token(TokenOptions{})
+	text := west.token(tokens.Options{})
 	stranger := mustGet[*pki.Authority](t)(pki.NewAuthority("east", time.Now()))
 	other, _, err := pki.NewRequest()
 	must(t, err)
@@ -286,34 +292,34 @@ func TestJoinRefuses(t *testing.T) {
 		return mustGet[[]byte](t)(by.Sign(request, pki.Request{User: user}, time.Now()))
 	}
 	for name, tc := range map[string]struct {
-		change func(*JoinRequest)
+		change func(*rpc.JoinRequest)
 		want   string
 	}{
-		"signed by another authority": {func(r *JoinRequest) {
+		"signed by another authority": {func(r *rpc.JoinRequest) {
 			r.Certificate = sign(stranger, c.request,
 				pki.PeerUser("west"))
 		}, "not signed by the accompanying CA"},
-		"for another key": {func(r *JoinRequest) {
+		"for another key": {func(r *rpc.JoinRequest) {
 			r.Certificate = sign(east.authority, other,
 				pki.PeerUser("west"))
 		}, "does not match the requested key"},
-		"for another user": {func(r *JoinRequest) {
+		"for another user": {func(r *rpc.JoinRequest) {
 			r.Certificate = sign(east.authority, c.request,
 				pki.PeerUser("north"))
 		}, "not a user of cluster west"},
-		"no certificate":          {func(r *JoinRequest) { r.Certificate = []byte("x") }, "is invalid"},
-		"no request":              {func(r *JoinRequest) { r.Request = []byte("x") }, "CSR was rejected"},
-		"a leaf as the authority": {func(r *JoinRequest) { r.Joiner.Authority = r.Certificate }, "is not a CA certificate"},
-		"another mesh":            {func(r *JoinRequest) { r.Joiner.Mesh = "prod" }, "of mesh prod"},
-		"no list of IDs":          {func(r *JoinRequest) { r.UsedIds = nil }, "list of cluster IDs"},
-		"another protocol":        {func(r *JoinRequest) { r.Joiner.Protocol = 2 }, "update Causeway in west"},
-		"no name":                 {func(r *JoinRequest) { r.Joiner.Cluster.Name = "../x" }, "DNS label"},
-		"no endpoints":            {func(r *JoinRequest) { r.Joiner.Endpoints = nil }, "0 endpoints"},
-		"no side":                 {func(r *JoinRequest) { r.Joiner = nil }, "version 0"},
-		"no token":                {func(r *JoinRequest) { r.Token = nil }, "unknown token"},
+		"no certificate":          {func(r *rpc.JoinRequest) { r.Certificate = []byte("x") }, "is invalid"},
+		"no request":              {func(r *rpc.JoinRequest) { r.Request = []byte("x") }, "CSR was rejected"},
+		"a leaf as the authority": {func(r *rpc.JoinRequest) { r.Joiner.Authority = r.Certificate }, "is not a CA certificate"},
+		"another mesh":            {func(r *rpc.JoinRequest) { r.Joiner.Mesh = "prod" }, "of mesh prod"},
+		"no list of IDs":          {func(r *rpc.JoinRequest) { r.UsedIds = nil }, "list of cluster IDs"},
+		"another protocol":        {func(r *rpc.JoinRequest) { r.Joiner.Protocol = 2 }, "update Causeway in west"},
+		"no name":                 {func(r *rpc.JoinRequest) { r.Joiner.Cluster.Name = "../x" }, "DNS label"},
+		"no endpoints":            {func(r *rpc.JoinRequest) { r.Joiner.Endpoints = nil }, "0 endpoints"},
+		"no side":                 {func(r *rpc.JoinRequest) { r.Joiner = nil }, "version 0"},
+		"no token":                {func(r *rpc.JoinRequest) { r.Token = nil }, "unknown token"},
 	} {
-		req := &JoinRequest{
-			Token: good.Token, Joiner: c.own.message(), Certificate: good.Certificate, Request: good.Request,
+		req := &rpc.JoinRequest{
+			Token: good.Token, Joiner: c.own.Message(), Certificate: good.Certificate, Request: good.Request,
 			UsedIds: good.UsedIds,
 		}
 		tc.change(req)
@@ -331,15 +337,15 @@ func TestJoinRefuses(t *testing.T) {
 func TestLookedAtAnotherNode(t *testing.T) {
 	west := newCluster(t, "west", 2)
 	east := newCluster(t, "east", 1)
-	text := west.token(TokenOptions{})
-	token, err := ParseToken(text)
+	text := west.token(tokens.Options{})
+	token, err := tokens.Parse(text)
 	must(t, err)
 	c := east.newConnect(token)
 	defer func() { c.link.Close() }()
 	must(t, c.preflight(t.Context()))
 	west.api.pending.drop(token.ID)
 	must(t, c.join(t.Context()))
-	if west.state("east") != Joining {
+	if west.state("east") != records.Joining {
 		t.Error("not joined")
 	}
 }
@@ -349,7 +355,7 @@ func TestLookedAtAnotherNode(t *testing.T) {
 func TestKeysThatNobodyAgreedOnStay(t *testing.T) {
 	west := newCluster(t, "west", 2)
 	east := newCluster(t, "east", 1)
-	token := west.token(TokenOptions{})
+	token := west.token(tokens.Options{})
 	for _, starting := range []*cluster{west, east} {
 		starting.ringAt = 0
 		_, err := east.connect(token, ConnectOptions{})
@@ -366,12 +372,12 @@ func TestKeysThatNobodyAgreedOnStay(t *testing.T) {
 func TestConflictsAreToldBeforeAnythingIsWritten(t *testing.T) {
 	west := newCluster(t, "west", 2)
 	east := newCluster(t, "east", 1)
-	info := sampleInfo("east", 1)
+	info := peeringtest.Cluster("east", 1)
 	info.PodCIDRs = []netip.Prefix{netip.MustParsePrefix("fd01::/56")}
 	east.Cluster = func() identity.ClusterInfo { return info }
 	east.Requires = []string{"a"}
 	west.Requires = []string{"b"}
-	e, err := east.connect(west.token(TokenOptions{}), ConnectOptions{})
+	e, err := east.connect(west.token(tokens.Options{}), ConnectOptions{})
 	wantError(t, err, "pods of cluster east have IPv6 addresses only", "cluster west lacks a", "cluster east lacks b")
 	var conflict *ConflictError
 	if !errors.As(err, &conflict) || len(conflict.Conflicts) != 3 {
@@ -396,7 +402,7 @@ func TestStoreMustBeReachable(t *testing.T) {
 	} {
 		west := newCluster(t, "west", 2, tc.west)
 		east := newCluster(t, "east", 1, tc.east)
-		e, err := east.connect(west.token(TokenOptions{}), ConnectOptions{})
+		e, err := east.connect(west.token(tokens.Options{}), ConnectOptions{})
 		if tc.want == "" {
 			if err != nil {
 				t.Errorf("one endpoint of several is enough: %v\n%s", err, e)
@@ -416,7 +422,7 @@ func TestStoreMustBeReachable(t *testing.T) {
 func TestOwnStoreAway(t *testing.T) {
 	west := newCluster(t, "west", 2)
 	east := newCluster(t, "east", 1)
-	text := west.token(TokenOptions{})
+	text := west.token(tokens.Options{})
 	west.Store.(*etcd.Memory).Disconnect()
 	_, err := east.connect(text, ConnectOptions{})
 	wantError(t, err, "cluster west is not responding: its etcd is unavailable; try again")
@@ -447,13 +453,13 @@ func TestAskWithoutAPeer(t *testing.T) {
 	_, err = east.Ask(t.Context(), gone)
 	wantError(t, err, "cluster west cannot be reached", "connection refused")
 
-	var checks []Check
-	must(t, east.AskChecks(t.Context(), record, func(c Check) { checks = append(checks, c) }))
+	var checks []peercheck.Check
+	must(t, east.AskChecks(t.Context(), record, func(c peercheck.Check) { checks = append(checks, c) }))
 	if len(checks) != 1 || checks[0].From != "west" || checks[0].To != "east" {
 		t.Errorf("checks %+v", checks)
 	}
-	west.setVerify(func(context.Context, Peer) error { return errors.New("no\x1b[31m echo") })
-	err = east.AskChecks(t.Context(), record, func(Check) {})
+	west.setVerify(func(context.Context, records.Peer) error { return errors.New("no\x1b[31m echo") })
+	err = east.AskChecks(t.Context(), record, func(peercheck.Check) {})
 	wantError(t, err, "as seen from cluster west: no [31m echo")
 }
 
@@ -463,7 +469,7 @@ func TestNamesAreResolved(t *testing.T) {
 	east := newCluster(t, "east", 1)
 	_, port, err := net.SplitHostPort(west.endpoint)
 	must(t, err)
-	token, err := ParseToken(west.token(TokenOptions{}))
+	token, err := tokens.Parse(west.token(tokens.Options{}))
 	must(t, err)
 	token.Endpoints = []string{"no-such-host.invalid:7958", "localhost:" + port}
 	e, err := east.connect(token.String(), ConnectOptions{})
@@ -486,9 +492,9 @@ func TestUnsafeStoreLetsNobodyIn(t *testing.T) {
 	unsafe := func(c *cluster) { c.noAdmin = fmt.Errorf("https://store: %w: update it", etcd.ErrUnsafe) }
 	west := newCluster(t, "west", 2, unsafe)
 	east := newCluster(t, "east", 1)
-	_, err := east.connect(west.token(TokenOptions{}), ConnectOptions{})
+	_, err := east.connect(west.token(tokens.Options{}), ConnectOptions{})
 	wantError(t, err, "until its etcd is upgraded", "https://store", "update it")
-	_, err = west.connect(east.token(TokenOptions{}), ConnectOptions{})
+	_, err = west.connect(east.token(tokens.Options{}), ConnectOptions{})
 	wantError(t, err, "local etcd", "https://store", "update it")
 	east.wantEmpty()
 	west.wantEmpty()

@@ -11,6 +11,10 @@ import (
 	"sync"
 	"time"
 
+	"causeway/clustermesh/peering/internal/peernet"
+	"causeway/clustermesh/peering/internal/rpc"
+	"causeway/clustermesh/peering/peerstore"
+	"causeway/clustermesh/peering/records"
 	"causeway/identity/pki"
 	"causeway/internal/validate"
 	"causeway/internal/wait"
@@ -34,8 +38,8 @@ const (
 // renewer schedules renewals and records their failures.
 type renewer struct {
 	*Config
-	network *network
-	records *recordStore
+	network *peernet.Network
+	records *peerstore.Store
 	// request is the role's [maintainer.renew].
 	request func(ctx context.Context, name string) error
 
@@ -64,7 +68,7 @@ func (r *renewer) renew(ctx context.Context, name string) error {
 // attempt renews a certificate and records the result. A retry passes the failure
 // that it is for.
 func (r *renewer) attempt(ctx context.Context, name string, after *renewalFailure) error {
-	ctx, cancel := r.network.withTimeout(ctx, name, joinTimeout, rtt.Request)
+	ctx, cancel := r.network.WithTimeout(ctx, name, joinTimeout, rtt.Request)
 	defer cancel()
 	cert, gone := r.certFor(ctx, name)
 	err := r.request(ctx, name)
@@ -84,8 +88,8 @@ func (r *renewer) attempt(ctx context.Context, name string, after *renewalFailur
 // certFor returns this cluster's certificate for a peer. gone is true if the peer
 // certainly needs none.
 func (r *renewer) certFor(ctx context.Context, name string) (cert string, gone bool) {
-	p, found, err := r.records.get(ctx, name)
-	return p.Cert, err == nil && (!found || p.State == Left)
+	p, found, err := r.records.Get(ctx, name)
+	return p.Cert, err == nil && (!found || p.State == records.Left)
 }
 
 // record sets or clears a peer's failure. If old is not nil, it must still be the
@@ -161,13 +165,13 @@ func (r *renewer) run(ctx context.Context) error {
 
 // renewDue renews the certificates that are due now.
 func (r *renewer) renewDue(ctx context.Context) {
-	entries, err := r.Store.List(ctx, PeersPrefix)
+	entries, err := r.Store.List(ctx, records.PeersPrefix)
 	if err != nil {
 		return // reported by the store's status
 	}
 	for _, e := range entries {
-		p, err := DecodePeer(e.Key, e.Value)
-		if err != nil || p.State == Left {
+		p, err := records.DecodePeer(e.Key, e.Value)
+		if err != nil || p.State == records.Left {
 			continue // reported by the watcher of the records
 		}
 		if cert, err := pki.ParseCert([]byte(p.Cert)); err == nil && pki.Due(cert, r.Now()) {
@@ -180,15 +184,15 @@ func (r *renewer) renewDue(ctx context.Context) {
 }
 
 func (m *recordMaintainer) renew(ctx context.Context, name string) error {
-	p, found, err := m.records.get(ctx, name)
+	p, found, err := m.records.Get(ctx, name)
 	if err != nil {
 		return err
 	}
 	if !found {
 		return fmt.Errorf("unknown peer %s: see clustermesh peers", name)
 	}
-	if p.restorePrevious(m.Now()) {
-		if err := m.records.swap(ctx, p); err != nil {
+	if p.RestorePrevious(m.Now()) {
+		if err := m.records.Swap(ctx, p); err != nil {
 			return err
 		}
 		m.Log.Warn("this cluster's certificate for a peer is not valid at the current time; using the previous one",
@@ -199,22 +203,22 @@ func (m *recordMaintainer) renew(ctx context.Context, name string) error {
 	if err != nil {
 		return err
 	}
-	var resp *RenewResponse
-	err = m.client.request(ctx, p.Peer, func(l *link) (err error) {
-		resp, err = l.Renew(ctx, &RenewRequest{Request: request})
+	var resp *rpc.RenewResponse
+	err = m.client.request(ctx, p.Peer, func(l *rpc.Link) (err error) {
+		resp, err = l.Renew(ctx, &rpc.RenewRequest{Request: request})
 		return err
 	})
 	if err != nil {
 		return err
 	}
-	pair, err := p.renewed(resp.GetCertificate(), key, m.Self.Cluster, m.Now())
+	pair, err := p.Renewed(resp.GetCertificate(), key, m.Self.Cluster, m.Now())
 	if err != nil {
 		return fmt.Errorf("the new certificate from cluster %s is invalid: %w", name, err)
 	}
-	p.keepPrevious(m.Now())
+	p.KeepPrevious(m.Now())
 	p.Cert = string(pair.Cert)
 	p.Key = string(pair.Key)
-	if err := m.records.swap(ctx, p); errors.Is(err, kvstore.ErrConflict) {
+	if err := m.records.Swap(ctx, p); errors.Is(err, kvstore.ErrConflict) {
 		return m.renewedByOther(ctx, p)
 	} else if err != nil {
 		return err
@@ -223,63 +227,10 @@ func (m *recordMaintainer) renew(ctx context.Context, name string) error {
 	return nil
 }
 
-// keepPrevious saves the current certificate before a renewal.
-func (p *Peer) keepPrevious(now time.Time) {
-	if p.Previous == nil || pki.ReplacesPrevious([]byte(p.Cert), []byte(p.Previous.Cert), now) {
-		p.Previous = &PreviousCert{p.Cert, p.Key}
-	}
-}
-
-// restorePrevious swaps the certificates if only the previous one is valid.
-func (p *Peer) restorePrevious(now time.Time) bool {
-	old := p.Previous
-	if old == nil || !pki.PrefersPrevious([]byte(p.Cert), pki.Pair{Cert: []byte(old.Cert), Key: []byte(old.Key)}, now) {
-		return false
-	}
-	p.Cert, p.Key, p.Previous = old.Cert, old.Key, &PreviousCert{p.Cert, p.Key}
-	return true
-}
-
-// issued checks a certificate that the peer has signed for key.
-func (p *Peer) issued(cert, key []byte, cluster string, now time.Time) (pki.Pair, error) {
-	authority, err := pki.ParseAuthorityCert([]byte(p.Authority))
-	if err != nil {
-		return pki.Pair{}, err
-	}
-	leaf, err := checkSigned(cert, authority, cluster, now)
-	if err != nil {
-		return pki.Pair{}, err
-	}
-	pair := pki.Pair{Cert: certPEM(leaf.Raw), Key: key}
-	_, err = pair.TLS()
-	return pair, err
-}
-
-// renewed is like issued, but also requires the same user, because the peer's
-// etcd knows only that one.
-func (p *Peer) renewed(cert, key []byte, cluster string, now time.Time) (pki.Pair, error) {
-	got := userIn(string(cert))
-	if of, _ := pki.ClusterOf(got); of == cluster && got != p.OwnUser() { // issued rejects other users
-		return pki.Pair{}, fmt.Errorf("it is for user %s instead of %s", got, p.OwnUser())
-	}
-	return p.issued(cert, key, cluster, now)
-}
-
-// OwnUser returns this cluster's user in the peer's etcd.
-func (p *Peer) OwnUser() string { return userIn(p.Cert) }
-
-func userIn(cert string) string {
-	leaf, err := pki.ParseCert([]byte(cert))
-	if err != nil {
-		return ""
-	}
-	return leaf.Subject.CommonName
-}
-
 // renewedByOther handles a write conflict: either another agent renewed first,
 // or the peer's own renewal changed the record.
-func (m *recordMaintainer) renewedByOther(ctx context.Context, tried storedPeer) error {
-	now, found, err := m.records.get(ctx, tried.Name())
+func (m *recordMaintainer) renewedByOther(ctx context.Context, tried peerstore.StoredPeer) error {
+	now, found, err := m.records.Get(ctx, tried.Name())
 	if err != nil || !found || now.User != tried.User {
 		return err
 	}
@@ -293,5 +244,5 @@ func (m *recordMaintainer) renewedByOther(ctx context.Context, tried storedPeer)
 	now.Cert = tried.Cert
 	now.Key = tried.Key
 	now.Previous = tried.Previous
-	return m.records.swap(ctx, now)
+	return m.records.Swap(ctx, now)
 }

@@ -6,6 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"causeway/clustermesh/peering/castore"
+	"causeway/clustermesh/peering/records"
 	"causeway/identity/pki"
 	"causeway/internal/dev/testenv"
 )
@@ -16,7 +18,7 @@ func TestRenew(t *testing.T) {
 	east.mustConnect(west)
 	before := east.peer("west")
 	theirs := west.peer("east")
-	cert := func(p Peer) string { return mustCert(t, p.Cert).Subject.CommonName }
+	cert := func(p records.Peer) string { return mustCert(t, p.Cert).Subject.CommonName }
 
 	east.renewer.renewDue(t.Context())
 	if east.peer("west").Cert != before.Cert {
@@ -87,7 +89,7 @@ func TestServingCertificate(t *testing.T) {
 		t.Error("served with a certificate that is due")
 	}
 	authority := mustGet[*pki.Authority](t)(pki.NewAuthority("west", west.Now()))
-	must(t, west.Store.Put(t.Context(), AuthorityKey, EncodeAuthority(authority)))
+	must(t, west.Store.Put(t.Context(), castore.Key, castore.Encode(authority)))
 	testenv.Eventually(t, "the new authority is in use", func() bool {
 		got, err := west.Authority(t.Context())
 		return err == nil && got.Fingerprint() == authority.Fingerprint()
@@ -95,7 +97,7 @@ func TestServingCertificate(t *testing.T) {
 	_, err = east.Ask(t.Context(), east.peer("west"))
 	wantError(t, err, "has fingerprint "+authority.Fingerprint().String(), "the record specifies ",
 		"cluster west has a new CA")
-	if errors.Is(err, ErrLeft) {
+	if errors.Is(err, records.ErrLeft) {
 		t.Error("taken for a peer that has left")
 	}
 }
@@ -109,8 +111,8 @@ func TestRenewedIsChecked(t *testing.T) {
 	const user = "peer-east-aaaaaaaa"
 	first := issue(authority, user)
 	good := issue(authority, user)
-	p := Peer{Authority: string(authority.CertPEM()), Cert: string(first.Cert), Key: string(first.Key)}
-	_, err := p.renewed(good.Cert, good.Key, "east", time.Now())
+	p := records.Peer{Authority: string(authority.CertPEM()), Cert: string(first.Cert), Key: string(first.Key)}
+	_, err := p.Renewed(good.Cert, good.Key, "east", time.Now())
 	must(t, err)
 	stranger := mustGet[*pki.Authority](t)(pki.NewAuthority("west", time.Now()))
 	for want, cert := range map[string][]byte{
@@ -120,7 +122,7 @@ func TestRenewedIsChecked(t *testing.T) {
 		"does not match":                    first.Cert,
 		"certificate":                       nil,
 	} {
-		_, err := p.renewed(cert, good.Key, "east", time.Now())
+		_, err := p.Renewed(cert, good.Key, "east", time.Now())
 		wantError(t, err, want)
 	}
 }

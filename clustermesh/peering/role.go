@@ -7,6 +7,8 @@ import (
 	"net"
 
 	"causeway/clustermesh/gossip"
+	"causeway/clustermesh/peering/peerstore"
+	"causeway/clustermesh/peering/records"
 	"causeway/identity"
 	"causeway/identity/pki"
 )
@@ -39,7 +41,7 @@ type keySource interface {
 	// peers, or nil.
 	proofCert() *tls.Certificate
 	// seal sets a record's Seal, if agents' copies of it must be verifiable.
-	seal(p *Peer)
+	seal(p *records.Peer)
 }
 
 // nodeAccess provides the data and services that exist only on a node.
@@ -63,16 +65,16 @@ type nodeAccess interface {
 type maintainer interface {
 	renew(ctx context.Context, name string) error
 	relocate(ctx context.Context, name string) error
-	settle(ctx context.Context, known Peer, now identity.ClusterInfo) error
-	restore(ctx context.Context, peers []Peer) error
+	settle(ctx context.Context, known records.Peer, now identity.ClusterInfo) error
+	restore(ctx context.Context, peers []records.Peer) error
 	problems() []string
 	changeKeys(ctx context.Context, change gossip.KeyChange) error
 	repairKeys(ctx context.Context, peer string) error
 	// restoreIntent merges a copy into etcd. One that is not accepted never will be.
-	restoreIntent(ctx context.Context, i storedIntent) (accepted bool, err error)
+	restoreIntent(ctx context.Context, i peerstore.StoredIntent) (accepted bool, err error)
 	// handleRejection acts on the result of a call to p, if it shows that the
 	// record is outdated.
-	handleRejection(ctx context.Context, p Peer, err error)
+	handleRejection(ctx context.Context, p records.Peer, err error)
 	// checkUndeclared rejects a disconnect that a declaration would undo.
 	checkUndeclared(ctx context.Context, peer string) error
 }

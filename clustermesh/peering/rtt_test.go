@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"causeway/clustermesh/peering/tokens"
 	"causeway/internal/dev/testenv/slowlink"
 )
 
@@ -17,11 +18,11 @@ func TestConnectAndDisconnectADistantPeer(t *testing.T) {
 	west := newCluster(t, "west", 2)
 	east := newCluster(t, "east", 1)
 	link := &slowlink.Link{RTT: 150 * time.Millisecond}
-	dial := east.network.dial
-	east.network.dial = func(ctx context.Context, network, address string) (net.Conn, error) {
+	dial := east.network.Dial
+	east.network.Dial = func(ctx context.Context, network, address string) (net.Conn, error) {
 		return link.Dial(ctx, func() (net.Conn, error) { return dial(ctx, network, address) })
 	}
-	events, err := east.connect(west.token(TokenOptions{}), ConnectOptions{})
+	events, err := east.connect(west.token(tokens.Options{}), ConnectOptions{})
 	if err != nil || !strings.Contains(events.String(), "in sync") {
 		t.Fatalf("%v\n%s", err, events)
 	}

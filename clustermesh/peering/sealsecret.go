@@ -4,15 +4,16 @@ import (
 	"context"
 
 	"causeway/clustermesh/gossip"
+	"causeway/clustermesh/peering/records"
 	"causeway/internal/codec"
 	"causeway/kvstore"
 )
 
 // sealSecretKey has the argument of [gossip.Gossip.SetSealSecret]. It never leaves the
 // cluster, and is replaced at the end of each rotation of the gossip keys.
-const sealSecretKey = HoldersPrefix + "seal-secret"
+const sealSecretKey = records.HoldersPrefix + "seal-secret"
 
-func newSealSecret() []byte { return encode(gossip.NewKey()) }
+func newSealSecret() []byte { return records.Encode(gossip.NewKey()) }
 
 // applySealSecret passes the seal secret to the agent, and tracks whether etcd has one.
 func (h *holderDirectory) applySealSecret(batch kvstore.Batch) {

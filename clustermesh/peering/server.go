@@ -3,7 +3,6 @@ package peering
 import (
 	"cmp"
 	"context"
-	"encoding/pem"
 	"errors"
 	"sync"
 	"time"
@@ -12,6 +11,12 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"causeway/clustermesh/internal/nodelink"
+	"causeway/clustermesh/peering/internal/peernet"
+	"causeway/clustermesh/peering/internal/rpc"
+	"causeway/clustermesh/peering/peercheck"
+	"causeway/clustermesh/peering/peerstore"
+	"causeway/clustermesh/peering/records"
+	"causeway/clustermesh/peering/tokens"
 	"causeway/identity/pki"
 	"causeway/internal/version"
 	"causeway/kvstore"
@@ -22,13 +27,13 @@ const maxVerifying = 2
 
 // server implements the peering API for other clusters.
 type server struct {
-	UnimplementedPeeringServer
+	rpc.UnimplementedPeeringServer
 	*Config
 	keys      keySource
 	node      nodeAccess
-	network   *network
-	records   *recordStore
-	tokens    *tokenStore
+	network   *peernet.Network
+	records   *peerstore.Store
+	tokens    *tokens.Store
 	client    *peerClient
 	locator   *locator
 	rings     *ringUpdater
@@ -46,18 +51,18 @@ type server struct {
 func (v *server) localFailure(err error) error {
 	v.Log.Warn("failed to handle a peer's request", "error", err)
 	if errors.Is(err, errNoRing) {
-		return reject(codes.Unavailable, Refusal_UNKNOWN, "%s", errNoRing)
+		return rpc.Reject(codes.Unavailable, rpc.Refusal_UNKNOWN, "%s", errNoRing)
 	}
 	if errors.Is(err, version.ErrUnsupported) {
-		return reject(codes.FailedPrecondition, Refusal_CONFLICT, "%s", withCode(Refusal_TOO_OLD, err))
+		return rpc.Reject(codes.FailedPrecondition, rpc.Refusal_CONFLICT, "%s", rpc.WithCode(rpc.Refusal_TOO_OLD, err))
 	}
 	if errors.Is(err, errNoAgent) {
-		return reject(codes.Unavailable, Refusal_UNKNOWN, "%s; try again", errNoAgent)
+		return rpc.Reject(codes.Unavailable, rpc.Refusal_UNKNOWN, "%s; try again", errNoAgent)
 	}
 	if errors.Is(err, kvstore.ErrUnavailable) || errors.Is(err, context.DeadlineExceeded) {
-		return reject(codes.Unavailable, Refusal_UNKNOWN, "its etcd is unavailable; try again")
+		return rpc.Reject(codes.Unavailable, rpc.Refusal_UNKNOWN, "its etcd is unavailable; try again")
 	}
-	return reject(codes.Internal, Refusal_UNKNOWN, "internal error; see %s", v.node.logLocation())
+	return rpc.Reject(codes.Internal, rpc.Refusal_UNKNOWN, "internal error; see %s", v.node.logLocation())
 }
 
 // userOf returns the user of the certificate that this cluster's CA has signed
@@ -71,7 +76,7 @@ func userOf(ctx context.Context) string {
 
 // privilegedCaller is like caller, for a request that changes state. It rejects the
 // nodes of a peer with node credentials.
-func (v *server) privilegedCaller(ctx context.Context) (storedPeer, error) {
+func (v *server) privilegedCaller(ctx context.Context) (peerstore.StoredPeer, error) {
 	p, err := v.caller(ctx)
 	if err == nil && p.Restricted {
 		err = v.checkProof(ctx, p.Peer)
@@ -80,9 +85,9 @@ func (v *server) privilegedCaller(ctx context.Context) (storedPeer, error) {
 }
 
 // checkProof rejects a request unless it comes from a holder of p's CA key.
-func (v *server) checkProof(ctx context.Context, p Peer) error {
+func (v *server) checkProof(ctx context.Context, p records.Peer) error {
 	if err := nodelink.VerifyProof(ctx, p.Name(), []byte(p.Authority), v.Now()); err != nil {
-		return reject(codes.PermissionDenied, Refusal_UNKNOWN,
+		return rpc.Reject(codes.PermissionDenied, rpc.Refusal_UNKNOWN,
 			"the request needs the CA key of cluster %s, whose nodes may only read: %s", p.Name(), err)
 	}
 	return nil
@@ -90,54 +95,54 @@ func (v *server) checkProof(ctx context.Context, p Peer) error {
 
 // caller returns the record of the peer that sent a request, identified by the
 // certificate that this cluster's CA signed for it.
-func (v *server) caller(ctx context.Context) (storedPeer, error) {
+func (v *server) caller(ctx context.Context) (peerstore.StoredPeer, error) {
 	p, err := v.connectionOf(ctx)
 	if err == nil && p.User != userOf(ctx) {
-		return storedPeer{}, reject(codes.PermissionDenied, Refusal_REPLACED,
+		return peerstore.StoredPeer{}, rpc.Reject(codes.PermissionDenied, rpc.Refusal_REPLACED,
 			"this cluster's certificate there was replaced after a node was revoked")
 	}
 	return p, err
 }
 
 // connectionOf is like caller, but also accepts a user that has been replaced.
-func (v *server) connectionOf(ctx context.Context) (storedPeer, error) {
+func (v *server) connectionOf(ctx context.Context) (peerstore.StoredPeer, error) {
 	user := userOf(ctx)
 	if user == "" {
-		return storedPeer{}, reject(codes.Unauthenticated, Refusal_UNKNOWN,
+		return peerstore.StoredPeer{}, rpc.Reject(codes.Unauthenticated, rpc.Refusal_UNKNOWN,
 			"the request requires a certificate signed by cluster %s", v.Self.Cluster)
 	}
-	left := reject(codes.PermissionDenied, Refusal_LEFT,
+	left := rpc.Reject(codes.PermissionDenied, rpc.Refusal_LEFT,
 		"it is no longer connected to this cluster: disconnect it here too, or reconnect with a new token")
 	cluster, ok := pki.ClusterOf(user)
 	if !ok {
-		return storedPeer{}, left
+		return peerstore.StoredPeer{}, left
 	}
-	p, found, err := v.records.get(ctx, cluster)
+	p, found, err := v.records.Get(ctx, cluster)
 	switch {
 	case err != nil:
-		return storedPeer{}, v.localFailure(err)
-	case !found || (p.User != user && (p.FirstUser == "" || p.State == Left)):
-		return storedPeer{}, cmp.Or(v.checkLost(ctx, cluster, user), left)
-	case p.State == Left:
-		return storedPeer{}, left
+		return peerstore.StoredPeer{}, v.localFailure(err)
+	case !found || (p.User != user && (p.FirstUser == "" || p.State == records.Left)):
+		return peerstore.StoredPeer{}, cmp.Or(v.checkLost(ctx, cluster, user), left)
+	case p.State == records.Left:
+		return peerstore.StoredPeer{}, left
 	}
 	return p, nil
 }
 
 // Confirm moves the caller from Joining to Connected.
-func (v *server) Confirm(ctx context.Context, _ *ConfirmRequest) (*ConfirmResponse, error) {
+func (v *server) Confirm(ctx context.Context, _ *rpc.ConfirmRequest) (*rpc.ConfirmResponse, error) {
 	p, err := v.privilegedCaller(ctx)
 	if err != nil {
 		return nil, err
 	}
-	if err := v.records.markConnected(ctx, p); err != nil {
+	if err := v.records.MarkConnected(ctx, p); err != nil {
 		return nil, v.localFailure(err)
 	}
-	return &ConfirmResponse{}, nil
+	return &rpc.ConfirmResponse{}, nil
 }
 
 // Verify runs all connectivity checks against the caller.
-func (v *server) Verify(req *VerifyRequest, stream grpc.ServerStreamingServer[VerifyEvent]) error {
+func (v *server) Verify(req *rpc.VerifyRequest, stream grpc.ServerStreamingServer[rpc.VerifyEvent]) error {
 	p, err := v.caller(stream.Context())
 	if err != nil {
 		return err
@@ -152,17 +157,17 @@ func (v *server) Verify(req *VerifyRequest, stream grpc.ServerStreamingServer[Ve
 	case v.verifying <- struct{}{}:
 		defer func() { <-v.verifying }()
 	case <-ctx.Done():
-		return reject(codes.ResourceExhausted, Refusal_UNKNOWN, "it is busy running checks for other peers; try again")
+		return rpc.Reject(codes.ResourceExhausted, rpc.Refusal_UNKNOWN, "it is busy running checks for other peers; try again")
 	}
 	var sending sync.Mutex // Send is not safe for concurrent use
-	failed := v.Config.Verify(ctx, p.At(v.Now()), req.GetWait(), func(c Check) {
+	failed := v.Config.Verify(ctx, p.At(v.Now()), req.GetWait(), func(c peercheck.Check) {
 		sending.Lock()
 		defer sending.Unlock()
-		_ = stream.Send(&VerifyEvent{Check: checkMessage(c)}) // if the client is gone, ctx is canceled
+		_ = stream.Send(&rpc.VerifyEvent{Check: rpc.CheckMessage(c)}) // if the client is gone, ctx is canceled
 	})
 	sending.Lock()
 	defer sending.Unlock()
-	last := &VerifyEvent{}
+	last := &rpc.VerifyEvent{}
 	if failed != nil {
 		last.Failure = nodelink.Sanitize(failed.Error())
 	}
@@ -170,7 +175,7 @@ func (v *server) Verify(req *VerifyRequest, stream grpc.ServerStreamingServer[Ve
 }
 
 // Report returns this node's view of the connection to the caller.
-func (v *server) Report(ctx context.Context, _ *ReportRequest) (*ReportResponse, error) {
+func (v *server) Report(ctx context.Context, _ *rpc.ReportRequest) (*rpc.ReportResponse, error) {
 	p, err := v.caller(ctx)
 	if err != nil {
 		return nil, err
@@ -179,7 +184,7 @@ func (v *server) Report(ctx context.Context, _ *ReportRequest) (*ReportResponse,
 	if err != nil {
 		return nil, v.localFailure(err)
 	}
-	return &ReportResponse{
+	return &rpc.ReportResponse{
 		At: r.At.UnixMilli(), Cluster: r.Node.Cluster, Node: r.Node.Node, Problems: r.Problems, Rtt: int64(r.RTT),
 		Last: int64(r.Last), Code: r.Code,
 		Loss: r.Loss, Mtu: int64(r.MTU), State: string(p.State), GossipKeys: r.GossipKeys,
@@ -187,7 +192,7 @@ func (v *server) Report(ctx context.Context, _ *ReportRequest) (*ReportResponse,
 }
 
 // Renew signs a new certificate for the caller's user.
-func (v *server) Renew(ctx context.Context, req *RenewRequest) (*RenewResponse, error) {
+func (v *server) Renew(ctx context.Context, req *rpc.RenewRequest) (*rpc.RenewResponse, error) {
 	p, err := v.privilegedCaller(ctx)
 	if err != nil {
 		return nil, err
@@ -198,21 +203,21 @@ func (v *server) Renew(ctx context.Context, req *RenewRequest) (*RenewResponse, 
 	}
 	cert, err := authority.Sign(req.GetRequest(), pki.Request{User: p.User}, v.Now())
 	if err != nil {
-		return nil, reject(codes.InvalidArgument, Refusal_UNKNOWN, "the CSR was rejected: %s", err)
+		return nil, rpc.Reject(codes.InvalidArgument, rpc.Refusal_UNKNOWN, "the CSR was rejected: %s", err)
 	}
 	leaf, err := pki.ParseCert(cert)
 	if err != nil {
 		return nil, v.localFailure(err)
 	}
 	p.UserExpires = leaf.NotAfter
-	if err := v.records.swap(ctx, p); err != nil {
+	if err := v.records.Swap(ctx, p); err != nil {
 		return nil, v.localFailure(err)
 	}
-	return &RenewResponse{Certificate: cert}, nil
+	return &rpc.RenewResponse{Certificate: cert}, nil
 }
 
 // Leave revokes the caller's user and records that it has left.
-func (v *server) Leave(ctx context.Context, req *LeaveRequest) (*LeaveResponse, error) {
+func (v *server) Leave(ctx context.Context, req *rpc.LeaveRequest) (*rpc.LeaveResponse, error) {
 	p, err := v.privilegedCaller(ctx)
 	if err != nil {
 		return nil, err
@@ -220,29 +225,25 @@ func (v *server) Leave(ctx context.Context, req *LeaveRequest) (*LeaveResponse, 
 	if err := v.leave(ctx, p, req.GetUndo()); err != nil {
 		return nil, err
 	}
-	return &LeaveResponse{}, nil
+	return &rpc.LeaveResponse{}, nil
 }
 
-func (v *server) leave(ctx context.Context, p storedPeer, undo bool) error {
-	neverConnected := undo && p.State == Joining
+func (v *server) leave(ctx context.Context, p peerstore.StoredPeer, undo bool) error {
+	neverConnected := undo && p.State == records.Joining
 	if undo {
-		p.State = Joining // so that markLeft deletes the record
+		p.State = records.Joining // so that MarkLeft deletes the record
 	}
 	// The caller waits only briefly, and does not call again.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), rollbackTimeout)
 	defer cancel()
-	if err := v.records.markLeft(ctx, p); err != nil {
+	if err := v.records.MarkLeft(ctx, p); err != nil {
 		return v.localFailure(err)
 	}
 
 	if neverConnected {
-		if err := v.tokens.giveBack(ctx, p.Name()); err != nil {
+		if err := v.tokens.GiveBack(ctx, p.Name()); err != nil {
 			v.Log.Warn("failed to make the token of a failed connect valid again", "cluster", p.Name(), "error", err)
 		}
 	}
 	return nil
-}
-
-func certPEM(der []byte) []byte {
-	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})
 }

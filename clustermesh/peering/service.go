@@ -12,6 +12,13 @@ import (
 	"google.golang.org/grpc"
 
 	"causeway/clustermesh/internal/nodelink"
+	"causeway/clustermesh/peering/addressplan"
+	"causeway/clustermesh/peering/internal/peernet"
+	"causeway/clustermesh/peering/internal/rpc"
+	"causeway/clustermesh/peering/peercheck"
+	"causeway/clustermesh/peering/peerstore"
+	"causeway/clustermesh/peering/records"
+	"causeway/clustermesh/peering/tokens"
 	"causeway/identity"
 	"causeway/identity/pki"
 	"causeway/kvstore/etcd"
@@ -26,13 +33,13 @@ type Service struct {
 	Keys      GossipKeys
 	role      role
 
-	network      *network
+	network      *peernet.Network
 	auth         *nodelink.Authenticator
 	holders      *holderDirectory
 	holderClient *holderClient
-	records      *recordStore
+	records      *peerstore.Store
 	nodes        *nodePoller
-	tokens       *tokenStore
+	tokens       *tokens.Store
 	client       *peerClient
 	flows        *nodelink.FlowClient
 	renewer      *renewer
@@ -61,7 +68,7 @@ func newService(cfg Config, r role) *Service {
 		cfg.Now = time.Now
 	}
 	if len(cfg.Aliases) == 0 {
-		cfg.Aliases = DefaultAliases
+		cfg.Aliases = addressplan.DefaultPool
 	}
 	if cfg.Log == nil {
 		cfg.Log = slog.New(slog.DiscardHandler)
@@ -72,9 +79,9 @@ func newService(cfg Config, r role) *Service {
 
 	s := &Service{Config: cfg, role: r}
 	c := &s.Config // callers may still set fields before Run
-	s.network = newNetwork(&c.Env, cfg.Dial, func(ctx context.Context) (*transit.Proxy, error) { return transitProxyOf(ctx, r) })
-	s.network.probedRTT = c.probedRTT
-	s.network.dialTransit = r.dialTransit
+	s.network = peernet.New(&c.Env, cfg.Dial, func(ctx context.Context) (*transit.Proxy, error) { return transitProxyOf(ctx, r) })
+	s.network.ProbedRTT = c.probedRTT
+	s.network.DialTransit = r.dialTransit
 	s.auth = &nodelink.Authenticator{
 		Self: c.Self, Credentials: r.credentials, LookupNode: r.lookupNode,
 		Follows: func(cluster, user string) bool { return c.Follows != nil && c.Follows(cluster, user) },
@@ -83,18 +90,20 @@ func newService(cfg Config, r role) *Service {
 	s.holders = &holderDirectory{Config: c}
 	s.Keys = GossipKeys{role: r, holders: s.holders}
 	s.holderClient = newHolderClient(c, s.network, s.auth, s.holders)
-	s.records = &recordStore{
-		Env: &c.Env, authority: r.authority, seal: r.seal,
-		openAdmin: func(ctx context.Context, ca *pki.Authority) (Administrator, error) { return c.Administer(ctx, ca) },
+	s.records = &peerstore.Store{
+		Env: &c.Env, Authority: r.authority, Seal: r.seal,
+		OpenAdmin: func(ctx context.Context, ca *pki.Authority) (peerstore.Administrator, error) {
+			return c.Administer(ctx, ca)
+		},
 	}
 	s.nodes = &nodePoller{Config: c, auth: s.auth, network: s.network}
-	s.Decisions = &Decisions{Config: c, role: r, records: s.records, nodes: s.nodes, memory: newMemory()}
+	s.Decisions = &Decisions{Config: c, role: r, records: s.records, nodes: s.nodes, memory: peerstore.NewMemory()}
 	s.Decisions.collect = s.nodes.collectIntents
-	s.tokens = &tokenStore{Env: &c.Env}
+	s.tokens = &tokens.Store{Env: &c.Env}
 	s.client = &peerClient{
 		Config: c, network: s.network, auth: s.auth, keys: r, node: r, handleRejection: r.handleRejection,
 	}
-	s.flows = &nodelink.FlowClient{Auth: s.auth, Dialer: s.network.dialer(s.network.dialTCP), Open: openFlows}
+	s.flows = &nodelink.FlowClient{Auth: s.auth, Dialer: s.network.Dialer(s.network.DialTCP), Open: openFlows}
 	s.renewer = &renewer{Config: c, network: s.network, records: s.records, request: r.renew}
 	s.locator = &locator{Config: c, records: s.records, client: s.client, network: s.network}
 	s.rings = &ringUpdater{Config: c, records: s.records, client: s.client, node: r}
@@ -132,7 +141,7 @@ func (s *Service) Run(ctx context.Context, listener net.Listener) error {
 }
 
 // Authority returns this cluster's CA, loading it from the local etcd if
-// necessary. On a node with its own credentials it returns [ErrNoCAKey].
+// necessary. On a node with its own credentials it returns [castore.ErrNoCAKey].
 func (s *Service) Authority(ctx context.Context) (*pki.Authority, error) {
 	return s.role.authority(ctx)
 }
@@ -151,37 +160,37 @@ func (s *Service) SignServer(ctx context.Context, request []byte, hosts []string
 	if err != nil {
 		return nil, nil, err
 	}
-	err = s.holderClient.call(ctx, methodSign, signCall{request, hosts}, into(&cert))
-	return cert, certPEM(own.Raw), err
+	err = s.holderClient.call(ctx, methodSign, signCall{request, hosts}, rpc.Into(&cert))
+	return cert, records.CertPEM(own.Raw), err
 }
 
 // CreateToken creates a single-use join token.
-func (s *Service) CreateToken(ctx context.Context, o TokenOptions) (Token, error) {
+func (s *Service) CreateToken(ctx context.Context, o tokens.Options) (tokens.Token, error) {
 	if o.TTL == 0 {
-		o.TTL = DefaultTTL
+		o.TTL = tokens.DefaultTTL
 	}
-	if o.TTL < minTTL || o.TTL > maxTTL {
-		return Token{}, fmt.Errorf("invalid token TTL %s: must be between %s and %s", o.TTL, minTTL, maxTTL)
+	if o.TTL < tokens.MinTTL || o.TTL > tokens.MaxTTL {
+		return tokens.Token{}, fmt.Errorf("invalid token TTL %s: must be between %s and %s", o.TTL, tokens.MinTTL, tokens.MaxTTL)
 	}
-	if err := s.records.checkEnforceable(ctx, o.Scope); err != nil {
-		return Token{}, err
+	if err := s.records.CheckEnforceable(ctx, o.Scope); err != nil {
+		return tokens.Token{}, err
 	}
 	local, err := s.role.describe(ctx)
 	if err != nil {
-		return Token{}, err
+		return tokens.Token{}, err
 	}
 	return local.createToken(ctx, s.tokens, o, "")
 }
 
 // Tokens lists the token records. Used and expired tokens are retained for a
 // limited time.
-func (s *Service) Tokens(ctx context.Context) (records []TokenRecord, err error) {
-	return s.tokens.list(ctx)
+func (s *Service) Tokens(ctx context.Context) (records []tokens.Record, err error) {
+	return s.tokens.List(ctx)
 }
 
-// DeleteToken revokes a token, or returns [ErrNoToken].
+// DeleteToken revokes a token, or returns [tokens.ErrNoToken].
 func (s *Service) DeleteToken(ctx context.Context, id string) error {
-	return s.tokens.delete(ctx, id)
+	return s.tokens.Delete(ctx, id)
 }
 
 // Connect connects to the cluster that issued token and to its peers, and
@@ -191,7 +200,7 @@ func (s *Service) DeleteToken(ctx context.Context, id string) error {
 // token is consumed once certificates have been exchanged, even if a later step
 // fails.
 func (s *Service) Connect(ctx context.Context, token string, o ConnectOptions, report func(Event)) error {
-	t, err := ParseToken(token)
+	t, err := tokens.Parse(token)
 	if err != nil {
 		return err
 	}
@@ -208,7 +217,7 @@ func (s *Service) Connect(ctx context.Context, token string, o ConnectOptions, r
 // Disconnect removes a peer and its state, and revokes its etcd user and
 // certificate. With a nearby peer it takes under a second, even if the peer is
 // unreachable. With force, it does not try to notify the peer, and ignores its
-// [Declaration].
+// [declaration.Declaration].
 func (s *Service) Disconnect(ctx context.Context, name string, force bool) (Disconnected, error) {
 	if err := s.role.checkUndeclared(ctx, name); err != nil && !force {
 		return Disconnected{Cluster: name}, err
@@ -231,9 +240,9 @@ func (s *Service) Problems() (all []string) {
 
 // Relocate queries a peer's endpoints and updates its record if they have
 // changed. A transit peer also learns this cluster's transit addresses. Any agent
-// may call it; the first write wins. It also settles an expired [PathChange].
+// may call it; the first write wins. It also settles an expired [records.PathChange].
 func (s *Service) Relocate(ctx context.Context, name string) error {
-	ctx, cancel := s.network.withTimeout(ctx, name, joinTimeout, maintenanceTrips)
+	ctx, cancel := s.network.WithTimeout(ctx, name, joinTimeout, maintenanceTrips)
 	defer cancel()
 	return s.role.relocate(ctx, name)
 }
@@ -241,36 +250,36 @@ func (s *Service) Relocate(ctx context.Context, name string) error {
 // Settle updates a peer's record with its current CIDRs and allocates aliases
 // where needed. Any agent may call it. The known record is the one applied on
 // this node, and identifies the connection.
-func (s *Service) Settle(ctx context.Context, known Peer, now identity.ClusterInfo) error {
+func (s *Service) Settle(ctx context.Context, known records.Peer, now identity.ClusterInfo) error {
 	return s.role.settle(ctx, known, now)
 }
 
 // Restore recreates peer records and users from an agent's copy after etcd has
 // lost them. Existing records and newer decisions remain. Any agent may call it.
-func (s *Service) Restore(ctx context.Context, peers []Peer) error {
+func (s *Service) Restore(ctx context.Context, peers []records.Peer) error {
 	return s.role.restore(ctx, peers)
 }
 
 // FinishRestore records that a backup has been restored. Peers that still have
 // no record are then told that it lacked them.
 func (s *Service) FinishRestore(ctx context.Context) error {
-	return s.records.finishRestore(ctx)
+	return s.records.FinishRestore(ctx)
 }
 
 // Ask requests a peer's view of the connection. It returns ErrLeft if the peer
 // has disconnected this cluster.
-func (s *Service) Ask(ctx context.Context, peer Peer) (report Report, err error) {
+func (s *Service) Ask(ctx context.Context, peer records.Peer) (report Report, err error) {
 	return s.client.requestReport(ctx, peer)
 }
 
 // AskChecks asks a peer to run each connectivity check against this cluster
 // once, and passes the results to report.
-func (s *Service) AskChecks(ctx context.Context, peer Peer, report func(Check)) error {
-	return s.client.requestNode(ctx, peer, func(l *link) error { return s.client.remoteVerify(ctx, l, false, report) })
+func (s *Service) AskChecks(ctx context.Context, peer records.Peer, report func(peercheck.Check)) error {
+	return s.client.requestNode(ctx, peer, func(l *rpc.Link) error { return s.client.remoteVerify(ctx, l, false, report) })
 }
 
 // AskPolicy sends a network policy query to a peer.
-func (s *Service) AskPolicy(ctx context.Context, peer Peer, question []byte) (answer []byte, err error) {
+func (s *Service) AskPolicy(ctx context.Context, peer records.Peer, question []byte) (answer []byte, err error) {
 	return s.client.requestPolicy(ctx, peer, question)
 }
 
@@ -284,7 +293,7 @@ func (s *Service) AskNodeFlows(
 }
 
 // AskPeerFlows is AskNodeFlows for a peer, any of whose agents responds.
-func (s *Service) AskPeerFlows(ctx context.Context, p Peer, request []byte, receive func(item []byte) error) error {
+func (s *Service) AskPeerFlows(ctx context.Context, p records.Peer, request []byte, receive func(item []byte) error) error {
 	dial := func(ctx context.Context, options ...grpc.DialOption) (*nodelink.Conn, error) {
 		return s.client.dialFlows(ctx, p, options...)
 	}
@@ -299,15 +308,15 @@ func (s *Service) DialEtcdProxy(ctx context.Context, node, endpoint string) (net
 
 // StoreDialer returns the dialer for a peer's etcd. It remains valid while the
 // record's path does not change.
-func (s *Service) StoreDialer(p Peer) DialFunc {
-	return s.network.measured(p.Name(), s.client.dialerOf(p, ServiceStore))
+func (s *Service) StoreDialer(p records.Peer) peernet.DialFunc {
+	return s.network.Measured(p.Name(), s.client.dialerOf(p, ServiceStore))
 }
 
 // RTT returns the round-trip time to a peer, or 0 if none has been measured.
-func (s *Service) RTT(peer string) time.Duration { return s.network.rttTo(peer) }
+func (s *Service) RTT(peer string) time.Duration { return s.network.RTT(peer) }
 
 // TransitGuests returns the guests that the transit port must admit, ordered by ID.
-func (s *Service) TransitGuests() []Guest {
+func (s *Service) TransitGuests() []tokens.Guest {
 	return s.holders.listGuests()
 }
 

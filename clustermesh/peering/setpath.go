@@ -13,6 +13,12 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"causeway/clustermesh/internal/nodelink"
+	"causeway/clustermesh/peering/declaration"
+	"causeway/clustermesh/peering/internal/rpc"
+	"causeway/clustermesh/peering/peercheck"
+	"causeway/clustermesh/peering/peerstore"
+	"causeway/clustermesh/peering/preflight"
+	"causeway/clustermesh/peering/records"
 	"causeway/internal/validate"
 	"causeway/internal/wait"
 	"causeway/internal/wait/rtt"
@@ -23,13 +29,13 @@ import (
 // PathOptions holds the options for [Service.SetPath].
 type PathOptions struct {
 	// Path is the new path. ChooseAuto takes the first that works, as a connect does.
-	Path PathChoice
+	Path records.PathChoice
 	// AllowNodeAddressChange permits a move to or from the direct path, which ends
 	// the connections that use a node's own address.
 	AllowNodeAddressChange bool
 
 	// declaration is the source of the options, if it is not a command.
-	declaration *Declaration
+	declaration *declaration.Declaration
 }
 
 // SetPath changes the path to a connected peer in both clusters, and reports
@@ -66,10 +72,10 @@ type pathChanger struct {
 	*Config
 	node    nodeAccess
 	nodes   *nodePoller
-	records *recordStore
+	records *peerstore.Store
 	client  *peerClient
 	// declared returns the path that a peer's Declaration asks for. It may be nil.
-	declared func(ctx context.Context, peer string) PathChoice
+	declared func(ctx context.Context, peer string) records.PathChoice
 }
 
 // pathSwitch is the state of one SetPath.
@@ -80,8 +86,8 @@ type pathSwitch struct {
 	began   time.Time
 
 	// peer is the record before the change.
-	peer       Peer
-	own, other side
+	peer       records.Peer
+	own, other preflight.Side
 	rtt        time.Duration
 }
 
@@ -99,13 +105,13 @@ func (c *pathSwitch) plan(ctx context.Context, name string) (err error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
-	var resp *PathPlanResponse
-	err = c.client.request(ctx, c.peer, func(l *link) (err error) {
-		resp, err = NewPathChangesClient(l.GRPC).Plan(ctx, &PathPlanRequest{})
+	var resp *rpc.PathPlanResponse
+	err = c.client.request(ctx, c.peer, func(l *rpc.Link) (err error) {
+		resp, err = rpc.NewPathChangesClient(l.GRPC).Plan(ctx, &rpc.PathPlanRequest{})
 		return err
 	})
 	switch {
-	case err != nil && codeOf(err) == codes.OK:
+	case err != nil && rpc.CodeOf(err) == codes.OK:
 		return fmt.Errorf("its peering API must be reachable on the current path: %w", err)
 	case err != nil:
 		return err
@@ -113,31 +119,31 @@ func (c *pathSwitch) plan(ctx context.Context, name string) (err error) {
 	if c.other, err = parsePeerSide(resp.GetSide(), c.peer); err != nil {
 		return fmt.Errorf("cluster %s sent invalid cluster information: %w", name, err)
 	}
-	return c.applyDeclarations(PathChoice(resp.GetDeclared()))
+	return c.applyDeclarations(records.PathChoice(resp.GetDeclared()))
 }
 
 // settledRecord returns the record of a peer whose path may change now.
-func (c *pathChanger) settledRecord(ctx context.Context, name string) (Peer, error) {
-	p, found, err := c.records.get(ctx, name)
+func (c *pathChanger) settledRecord(ctx context.Context, name string) (records.Peer, error) {
+	p, found, err := c.records.Get(ctx, name)
 	if err == nil && p.Change.Expired(c.Now()) {
 		if err := c.settle(ctx, p.Peer); err != nil {
-			return Peer{}, fmt.Errorf("an earlier change was interrupted, and cannot be settled yet: %w", err)
+			return records.Peer{}, fmt.Errorf("an earlier change was interrupted, and cannot be settled yet: %w", err)
 		}
-		p, found, err = c.records.get(ctx, name)
+		p, found, err = c.records.Get(ctx, name)
 	}
 	switch {
 	case err != nil:
-		return Peer{}, err
+		return records.Peer{}, err
 	case !found:
-		return Peer{}, errors.New("it is not a peer: see clustermesh peers")
+		return records.Peer{}, errors.New("it is not a peer: see clustermesh peers")
 	}
 	return p.Peer, checkChangeable(p.Peer, c.Now())
 }
 
 // checkChangeable returns why a record cannot get a change now, or nil.
-func checkChangeable(p Peer, now time.Time) error {
+func checkChangeable(p records.Peer, now time.Time) error {
 	switch {
-	case p.State != Connected:
+	case p.State != records.Connected:
 		return fmt.Errorf("the state of peer %s is %s, not connected", p.Name(), p.State)
 	case p.Hub() != "":
 		return errHubPath
@@ -152,44 +158,37 @@ func checkChangeable(p Peer, now time.Time) error {
 }
 
 // ownSide describes this cluster, unless one of its nodes runs an unsupported version.
-func (c *pathChanger) ownSide(ctx context.Context) (side, error) {
+func (c *pathChanger) ownSide(ctx context.Context) (preflight.Side, error) {
 	local, err := c.node.describe(ctx)
 	if err != nil {
-		return side{}, err
+		return preflight.Side{}, err
 	}
 	if err := local.checkNodeVersions(ctx); err != nil {
-		return side{}, err
+		return preflight.Side{}, err
 	}
 	return local.side(ctx)
 }
 
-// pathMessage leaves out the cluster's peers, which an isolated peer must not learn.
-func (s side) pathMessage(path PathChoice) *Side {
-	s.peers = nil
-	s.path = path
-	return s.message()
-}
-
-// parsePeerSide is parseSide for the description of a connected peer.
-func parsePeerSide(m *Side, p Peer) (side, error) {
-	s, err := parseSide(m)
-	if err == nil && (s.info.Name != p.Name() || s.info.ID != p.RealID()) {
+// parsePeerSide is preflight.ParseSide for the description of a connected peer.
+func parsePeerSide(m *rpc.Side, p records.Peer) (preflight.Side, error) {
+	s, err := preflight.ParseSide(m)
+	if err == nil && (s.Info.Name != p.Name() || s.Info.ID != p.RealID()) {
 		err = errors.New("it describes another cluster")
 	}
 	return s, err
 }
 
 // applyDeclarations combines the options with the path that the peer declares.
-func (c *pathSwitch) applyDeclarations(theirs PathChoice) error {
+func (c *pathSwitch) applyDeclarations(theirs records.PathChoice) error {
 	o := &c.options
-	path, ok := o.Path.narrowed(theirs)
-	if !ok || path.Check() != nil || (o.declaration == nil && !theirs.allows(o.Path)) {
+	path, ok := o.Path.Narrowed(theirs)
+	if !ok || path.Check() != nil || (o.declaration == nil && !theirs.Allows(o.Path)) {
 		return fmt.Errorf("the Peering %s in cluster %s has spec.path %.40s: change or remove it",
 			c.Self.Cluster, c.peer.Name(), nodelink.Sanitize(string(theirs)))
 	}
 	o.Path = path
 	if o.declaration != nil {
-		c.other.exposure.Transit = merged(o.declaration.transit(), c.other.exposure.Transit)
+		c.other.Exposure.Transit = merged(o.declaration.TransitAddresses(), c.other.Exposure.Transit)
 	}
 	return nil
 }
@@ -198,7 +197,7 @@ func (c *pathSwitch) applyDeclarations(theirs PathChoice) error {
 func (c *pathSwitch) run(ctx context.Context) error {
 	from := c.peer.Choice()
 	var failures []error
-	for _, to := range candidatePaths(c.own, c.other, c.options.Path) {
+	for _, to := range preflight.CandidatePaths(c.own, c.other, c.options.Path) {
 		if to == from {
 			c.done(ctx, c.peer, "the path to %s is already %s")
 			return nil
@@ -214,7 +213,7 @@ func (c *pathSwitch) run(ctx context.Context) error {
 		if wait.Expired(ctx) {
 			break
 		}
-		if c.options.Path.auto() {
+		if c.options.Path.IsAuto() {
 			text := nodelink.Sanitize(fmt.Sprintf("rejected path %s: %s", to, err))
 			c.report(Event{Stage: StagePlan, Text: text, Notice: true})
 		}
@@ -223,11 +222,11 @@ func (c *pathSwitch) run(ctx context.Context) error {
 		c.peer.Name(), from, nodelink.JoinErrors(failures))
 }
 
-func (c *pathSwitch) obstacle(from, to PathChoice) error {
-	if all := changeObstacles(c.own, c.other, from, to); len(all) > 0 {
+func (c *pathSwitch) obstacle(from, to records.PathChoice) error {
+	if all := preflight.ChangeObstacles(c.own, c.other, from, to); len(all) > 0 {
 		return errors.New(strings.Join(all, "; "))
 	}
-	if !movesNodes(c.own.info, c.other.info, from, to) || c.options.AllowNodeAddressChange {
+	if !movesNodes(c.own.Info, c.other.Info, from, to) || c.options.AllowNodeAddressChange {
 		return nil
 	}
 	how := "pass --allow-node-address-change"
@@ -237,9 +236,9 @@ func (c *pathSwitch) obstacle(from, to PathChoice) error {
 	return fmt.Errorf("%s; connections between pods are not affected; to accept that, %s", nodesMove, how)
 }
 
-func (c *pathSwitch) done(ctx context.Context, p Peer, format string) {
+func (c *pathSwitch) done(ctx context.Context, p records.Peer, format string) {
 	path := string(p.Choice())
-	if p.Choice() == ChooseTransit {
+	if p.Choice() == records.ChooseTransit {
 		path = describePath(ctx, c.node, p)
 	}
 	c.report(Event{Stage: StageDone, Path: p.Choice(), Text: fmt.Sprintf(format, p.Name(), path)})
@@ -263,10 +262,10 @@ func (e *unsettledError) Error() string {
 }
 
 // move changes the path, or rolls back.
-func (c *pathSwitch) move(ctx context.Context, to PathChoice) error {
+func (c *pathSwitch) move(ctx context.Context, to records.PathChoice) error {
 	from := c.peer.Choice()
 	c.info(StagePlan, "changing the path to %s from %s to %s", c.peer.Name(), from, to)
-	if movesNodes(c.own.info, c.other.info, from, to) {
+	if movesNodes(c.own.Info, c.other.Info, from, to) {
 		c.report(Event{Stage: StagePlan, Text: nodesMove, Notice: true})
 	}
 	id := rand.Text()
@@ -286,33 +285,33 @@ func (c *pathSwitch) move(ctx context.Context, to PathChoice) error {
 
 // prepare adds the change to both records, and checks the new path as far as that is
 // possible without moving traffic. It returns the record even if it fails.
-func (c *pathSwitch) prepare(ctx context.Context, id string, to PathChoice) (Peer, error) {
+func (c *pathSwitch) prepare(ctx context.Context, id string, to records.PathChoice) (records.Peer, error) {
 	ctx, cancel := context.WithTimeout(ctx, prepareTimeout)
 	defer cancel()
 	c.info(StagePreflight, "checking the %s path while traffic stays on the old one", to)
 	from := c.peer.Choice()
-	key := newLinkKey(nil)
-	change := PathChange{ID: id, Initiator: true, Expires: c.Now().Add(prepareLease).UTC()}
-	p, err := c.records.modify(ctx, c.peer, func(p Peer) (Peer, error) {
+	key := records.NewLinkKey(nil)
+	change := records.PathChange{ID: id, Initiator: true, Expires: c.Now().Add(prepareLease).UTC()}
+	p, err := c.records.Modify(ctx, c.peer, func(p records.Peer) (records.Peer, error) {
 		if p.Choice() != from {
 			return p, errors.New("another command has just changed the path: try again")
 		}
-		return p.withChange(change, c.other.route(to, key)), checkChangeable(p, c.Now())
+		return p.WithChange(change, c.other.Route(to, key)), checkChangeable(p, c.Now())
 	})
 	if err != nil {
 		return c.peer, err
 	}
-	req := &PathStepRequest{
-		Step: PathStepRequest_PREPARE, Id: id, Side: c.own.pathMessage(to), From: string(from), LinkKey: transitKeyOf(key),
+	req := &rpc.PathStepRequest{
+		Step: rpc.PathStepRequest_PREPARE, Id: id, Side: c.own.PathMessage(to), From: string(from), LinkKey: transitKeyOf(key),
 	}
-	return p, c.onLink(ctx, c.peer, func(l *link) error {
-		return c.stepAndVerify(ctx, l, req, StagePreflight, func() (Peer, error) { return p, nil })
+	return p, c.onLink(ctx, c.peer, func(l *rpc.Link) error {
+		return c.stepAndVerify(ctx, l, req, StagePreflight, func() (records.Peer, error) { return p, nil })
 	})
 }
 
 // onLink is peerClient.call, but leaves the errors of use as they are.
-func (c *pathSwitch) onLink(ctx context.Context, p Peer, use func(*link) error) (err error) {
-	failed := c.client.call(ctx, p, func(l *link) error {
+func (c *pathSwitch) onLink(ctx context.Context, p records.Peer, use func(*rpc.Link) error) (err error) {
+	failed := c.client.call(ctx, p, func(l *rpc.Link) error {
 		err = use(l)
 		return nil
 	})
@@ -322,12 +321,12 @@ func (c *pathSwitch) onLink(ctx context.Context, p Peer, use func(*link) error) 
 // stepAndVerify has the peer take a step, then takes it here with begin, and runs both
 // clusters' checks. The first failure ends both.
 func (c *pathSwitch) stepAndVerify(
-	ctx context.Context, l *link, req *PathStepRequest, stage Stage, begin func() (Peer, error),
+	ctx context.Context, l *rpc.Link, req *rpc.PathStepRequest, stage Stage, begin func() (records.Peer, error),
 ) error {
 	checks, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	report := func(check Check) {
-		if !errors.Is(checks.Err(), context.Canceled) && check.Outcome != Skipped {
+	report := func(check peercheck.Check) {
+		if !errors.Is(checks.Err(), context.Canceled) && check.Outcome != peercheck.Skipped {
 			c.report(Event{Stage: stage, Check: &check})
 		}
 	}
@@ -356,7 +355,7 @@ func (c *pathSwitch) stepAndVerify(
 }
 
 // verify runs the checks of a change's phase on a node.
-func (c *pathChanger) verify(ctx context.Context, p Peer, measured time.Duration, report func(Check)) error {
+func (c *pathChanger) verify(ctx context.Context, p records.Peer, measured time.Duration, report func(peercheck.Check)) error {
 	timeout := prepareTimeout
 	if !p.Change.Preparing() {
 		timeout = trialTimeout(measured)
@@ -372,7 +371,7 @@ func (c *pathChanger) verify(ctx context.Context, p Peer, measured time.Duration
 }
 
 // checkNodesFollow rejects a change that would leave a live node on the old path.
-func (c *pathChanger) checkNodesFollow(ctx context.Context, p Peer) error {
+func (c *pathChanger) checkNodesFollow(ctx context.Context, p records.Peer) error {
 	f, err := c.nodes.await(ctx, p.Name(), p.Applied(), followTimeout)
 	if err != nil || f.Err() == nil {
 		return err
@@ -389,12 +388,12 @@ func (c *pathChanger) checkNodesFollow(ctx context.Context, p Peer) error {
 
 // tryAndCommit takes the remaining steps on one connection over the new path, so that
 // no handshake prolongs the trial.
-func (c *pathSwitch) tryAndCommit(ctx context.Context, p Peer) error {
+func (c *pathSwitch) tryAndCommit(ctx context.Context, p records.Peer) error {
 	ctx, cancel := context.WithTimeout(ctx, prepareTimeout)
 	defer cancel()
 	for began := time.Now(); ; {
 		reached := false
-		err := c.onLink(ctx, p.Target(), func(l *link) error {
+		err := c.onLink(ctx, p.Target(), func(l *rpc.Link) error {
 			reached = true
 			if err := c.try(ctx, l, p); err != nil {
 				return err
@@ -410,19 +409,19 @@ func (c *pathSwitch) tryAndCommit(ctx context.Context, p Peer) error {
 }
 
 // try moves the traffic of both clusters to the new path, and checks it.
-func (c *pathSwitch) try(ctx context.Context, l *link, p Peer) error {
+func (c *pathSwitch) try(ctx context.Context, l *rpc.Link, p records.Peer) error {
 	id := p.Change.ID
 	began := time.Now()
-	if _, err := c.step(ctx, l, &PathStepRequest{Id: id}, nil, nil); err != nil {
+	if _, err := c.step(ctx, l, &rpc.PathStepRequest{Id: id}, nil, nil); err != nil {
 		return err
 	}
 	c.rtt = time.Since(began)
 	c.info(StageVerify, "moving traffic to the new path")
 	trial, cancel := context.WithTimeout(ctx, trialLease(c.rtt))
 	defer cancel()
-	req := &PathStepRequest{Step: PathStepRequest_TRY, Id: id, Rtt: c.rtt.Milliseconds()}
-	err := c.stepAndVerify(trial, l, req, StageVerify, func() (Peer, error) {
-		return c.advance(trial, p, PhasePrepared, PhaseTrial, c.Now().Add(trialLease(c.rtt)))
+	req := &rpc.PathStepRequest{Step: rpc.PathStepRequest_TRY, Id: id, Rtt: c.rtt.Milliseconds()}
+	err := c.stepAndVerify(trial, l, req, StageVerify, func() (records.Peer, error) {
+		return c.advance(trial, p, records.PhasePrepared, records.PhaseTrial, c.Now().Add(trialLease(c.rtt)))
 	})
 	if err == nil {
 		return nil
@@ -431,16 +430,16 @@ func (c *pathSwitch) try(ctx context.Context, l *link, p Peer) error {
 	// request removes, so rollBack repeats it.
 	abort, cancel := context.WithTimeout(context.WithoutCancel(ctx), 200*time.Millisecond)
 	defer cancel()
-	_, _ = c.step(abort, l, &PathStepRequest{Step: PathStepRequest_ABORT, Id: id}, nil, nil)
+	_, _ = c.step(abort, l, &rpc.PathStepRequest{Step: rpc.PathStepRequest_ABORT, Id: id}, nil, nil)
 	return &trialError{err}
 }
 
 // commit commits the change here first, and then at the peer.
-func (c *pathSwitch) commit(ctx context.Context, l *link, p Peer) error {
+func (c *pathSwitch) commit(ctx context.Context, l *rpc.Link, p records.Peer) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*stepTimeout)
 	defer cancel()
-	committed, err := c.modifyChange(ctx, p, p.Change.ID, Peer.Target)
-	if errors.Is(err, errChangeEnded) {
+	committed, err := c.modifyChange(ctx, p, p.Change.ID, records.Peer.Target)
+	if errors.Is(err, peerstore.ErrChangeEnded) {
 		return &trialError{err}
 	}
 	if err != nil { // the write may have been applied, so the peer must not abort
@@ -448,7 +447,7 @@ func (c *pathSwitch) commit(ctx context.Context, l *link, p Peer) error {
 	}
 	first, cancel := context.WithTimeout(ctx, stepTimeout/2)
 	defer cancel()
-	req := &PathStepRequest{Step: PathStepRequest_COMMIT, Id: p.Change.ID}
+	req := &rpc.PathStepRequest{Step: rpc.PathStepRequest_COMMIT, Id: p.Change.ID}
 	state, err := c.step(first, l, req, nil, nil)
 	if err != nil { // another of the peer's agents may respond
 		state, err = c.stepOnEitherPath(ctx, committed, req)
@@ -459,27 +458,27 @@ func (c *pathSwitch) commit(ctx context.Context, l *link, p Peer) error {
 	if err := c.follow(ctx, committed, state); err != nil { // settled in the background
 		c.Log.Warn("failed to remove a finished path change from a peer's record", "peer", p.Name(), "error", err)
 	}
-	if PathChoice(state.GetPath()) != committed.Choice() {
-		return &trialError{errChangeEnded}
+	if records.PathChoice(state.GetPath()) != committed.Choice() {
+		return &trialError{peerstore.ErrChangeEnded}
 	}
 	return nil
 }
 
 // rollBack ends a change that was never committed. Its failures do no harm, because
 // the change expires.
-func (c *pathSwitch) rollBack(ctx context.Context, p Peer, id string) {
+func (c *pathSwitch) rollBack(ctx context.Context, p records.Peer, id string) {
 	c.info(StageUndo, "returning to the %s path", c.peer.Choice())
 	var both sync.WaitGroup
-	ctx, cancel := c.client.network.withTimeout(context.WithoutCancel(ctx), p.Name(), rollbackTimeout, rtt.Request)
+	ctx, cancel := c.client.network.WithTimeout(context.WithoutCancel(ctx), p.Name(), rollbackTimeout, rtt.Request)
 	defer cancel()
-	if p.changing(id) {
+	if p.Changing(id) {
 		both.Go(func() {
-			_, _ = c.stepOnEitherPath(ctx, p, &PathStepRequest{Step: PathStepRequest_ABORT, Id: id})
+			_, _ = c.stepOnEitherPath(ctx, p, &rpc.PathStepRequest{Step: rpc.PathStepRequest_ABORT, Id: id})
 		})
 	}
 	// The record may have the change even if the write that adds it has failed.
-	_, err := c.modifyChange(ctx, p, id, func(p Peer) Peer { return p.finished(false) })
-	if err != nil && !errors.Is(err, errChangeEnded) {
+	_, err := c.modifyChange(ctx, p, id, func(p records.Peer) records.Peer { return p.Finished(false) })
+	if err != nil && !errors.Is(err, peerstore.ErrChangeEnded) {
 		c.info(StageUndo, "the agents will end the change themselves: %s", nodelink.Sanitize(err.Error()))
 	}
 	both.Wait()

@@ -8,6 +8,9 @@ import (
 	"slices"
 	"time"
 
+	"causeway/clustermesh/peering/addressplan"
+	"causeway/clustermesh/peering/preflight"
+	"causeway/clustermesh/peering/records"
 	"causeway/identity"
 	"causeway/internal/validate"
 	"causeway/internal/wait"
@@ -18,21 +21,12 @@ import (
 // ones are preferred, and the old ones are removed. Each is one write of the peer's
 // record, and is a valid state to stay in. The peer takes no part.
 
-// PodIPs selects the addresses of a peer's pods.
-type PodIPs string
-
-// The values of PodIPs.
-const (
-	PodIPsReal  PodIPs = "real"
-	PodIPsAlias PodIPs = "alias"
-)
-
 // kernelDelay is how long a node's reconcilers get to apply its tables.
 const kernelDelay = 2 * time.Second
 
 // PodIPOptions are the arguments of SetPodIPs.
 type PodIPOptions struct {
-	Mode PodIPs
+	Mode addressplan.PodIPs
 	// Finish removes the other addresses, which breaks the connections that use them.
 	Finish bool
 	// Force accepts CIDRs to which this cluster has routes, and ignores lagging nodes.
@@ -54,7 +48,7 @@ type PodIPResult struct {
 // SetPodIPs switches a connected peer's pods between their real IPs and aliases. Open
 // connections keep their addresses. It needs the CA key.
 func (d *Decisions) SetPodIPs(ctx context.Context, peer string, o PodIPOptions) (PodIPResult, error) {
-	if o.Mode != PodIPsReal && o.Mode != PodIPsAlias {
+	if o.Mode != addressplan.PodIPsReal && o.Mode != addressplan.PodIPsAlias {
 		return PodIPResult{}, fmt.Errorf("pod IPs %.40q: want real or alias", o.Mode)
 	}
 	if err := validate.Name("cluster", peer); err != nil {
@@ -109,32 +103,32 @@ func (s *podIPSwitch) run(ctx context.Context, steps int) error {
 	return ctx.Err()
 }
 
-func (s *podIPSwitch) store(ctx context.Context, steps int) (_ Peer, changed bool, _ error) {
+func (s *podIPSwitch) store(ctx context.Context, steps int) (_ records.Peer, changed bool, _ error) {
 	mark, err := s.local.beginAllocation(ctx)
 	if err != nil {
-		return Peer{}, false, err
+		return records.Peer{}, false, err
 	}
 	defer s.local.abortAllocation(ctx, mark)
-	old, found, err := s.records.get(ctx, s.peer)
+	old, found, err := s.records.Get(ctx, s.peer)
 	if err != nil {
-		return Peer{}, false, err
+		return records.Peer{}, false, err
 	}
-	if !found || old.State != Connected {
-		return Peer{}, false, fmt.Errorf("cluster %s is not a connected peer: see clustermesh peers", s.peer)
+	if !found || old.State != records.Connected {
+		return records.Peer{}, false, fmt.Errorf("cluster %s is not a connected peer: see clustermesh peers", s.peer)
 	}
 	p, err := s.plan(ctx, old.Peer, steps)
 	if err != nil || s.DryRun || (p.RealIPs.Equal(old.RealIPs) && slices.Equal(p.Aliases, old.Aliases)) {
 		return p, false, err
 	}
 	s.Log.Info("switching a peer's pod IPs", "cluster", s.peer, "to", s.Mode, "step", steps)
-	key := PeerKey(s.peer)
-	return p, true, s.local.Store.Txn(ctx, []kvstore.Condition{mark, {Key: key, Revision: old.revision}}, []kvstore.Op{
-		{Kind: kvstore.OpPut, Key: key, Value: EncodePeer(p)}, {Kind: kvstore.OpDelete, Key: allocationKey},
+	key := records.PeerKey(s.peer)
+	return p, true, s.local.Store.Txn(ctx, []kvstore.Condition{mark, {Key: key, Revision: old.Revision}}, []kvstore.Op{
+		{Kind: kvstore.OpPut, Key: key, Value: records.EncodePeer(p)}, {Kind: kvstore.OpDelete, Key: allocationKey},
 	})
 }
 
 // plan returns the record after the first steps, which are idempotent.
-func (s *podIPSwitch) plan(ctx context.Context, p Peer, steps int) (Peer, error) {
+func (s *podIPSwitch) plan(ctx context.Context, p records.Peer, steps int) (records.Peer, error) {
 	if !s.local.Cluster().AliasesAll(p.Cluster) {
 		return p, fmt.Errorf("neither %s nor %s is routed by address: their pods have real IPs, "+
 			"and aliases only where CIDRs overlap", s.Self.Cluster, s.peer)
@@ -142,7 +136,7 @@ func (s *podIPSwitch) plan(ctx context.Context, p Peer, steps int) (Peer, error)
 	if err := p.CheckAliases(); err != nil {
 		return p, err
 	}
-	plan, err := s.local.addressPlanFor(ctx, side{info: p.Cluster, store: p.StoreEndpoints, endpoints: p.Endpoints})
+	plan, err := s.local.addressPlanFor(ctx, preflight.Side{Info: p.Cluster, Store: p.StoreEndpoints, Endpoints: p.Endpoints})
 	if err == nil {
 		// Connections are no evidence here: those that bypass the mesh reach these very pods.
 		err = s.local.addNodeNetworks(ctx, plan, p.Cluster, false, decisionWait)
@@ -150,18 +144,18 @@ func (s *podIPSwitch) plan(ctx context.Context, p Peer, steps int) (Peer, error)
 	if err != nil {
 		return p, err
 	}
-	rejected, err := plan.prepare(&p, s.Mode, s.Force)
+	rejected, err := plan.Prepare(&p, s.Mode, s.Force)
 	if err != nil {
 		return p, err
 	}
 	if steps > 1 {
-		prefer(&p, s.Mode)
+		addressplan.Prefer(&p, s.Mode)
 	}
 	if steps > 2 {
-		finishSwitch(&p)
+		addressplan.FinishSwitch(&p)
 	}
-	p.setAliases(p.Aliases)
-	s.result = PodIPResult{Cluster: s.Self.Cluster, Aliases: podAliases(p.Aliases, p.Cluster), Warnings: rejected}
+	p.SetAliases(p.Aliases)
+	s.result = PodIPResult{Cluster: s.Self.Cluster, Aliases: records.PodAliases(p.Aliases, p.Cluster), Warnings: rejected}
 	s.result.Former = p.RealIPs.CIDRs
 	if p.RealIPs.Preferred {
 		s.result.Real, s.result.Former = p.RealIPs.CIDRs, identity.RealIPs{Spare: p.RealIPs.Spare}.Reserved()
@@ -171,9 +165,9 @@ func (s *podIPSwitch) plan(ctx context.Context, p Peer, steps int) (Peer, error)
 
 // applyPodIPs switches a peer to the mode of its declaration. It does so once, and
 // so accepts no CIDR that the peer declares later.
-func (r *Reconciler) applyPodIPs(ctx context.Context, t *declarationState, p Peer) error {
+func (r *Reconciler) applyPodIPs(ctx context.Context, t *declarationState, p records.Peer) error {
 	real := p.RealIPs.Preferred && len(p.RealIPs.CIDRs) > 0
-	if t.PodIPs == "" || real == (t.PodIPs == PodIPsReal) || (!real && !p.HasPodAliases()) {
+	if t.PodIPs == "" || real == (t.PodIPs == addressplan.PodIPsReal) || (!real && !p.HasPodAliases()) {
 		return nil
 	}
 	_, err := r.h.Decisions.SetPodIPs(ctx, t.Peer, PodIPOptions{Mode: t.PodIPs})

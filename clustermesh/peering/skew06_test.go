@@ -3,6 +3,9 @@ package peering
 import (
 	"testing"
 
+	"causeway/clustermesh/peering/peerstore"
+	"causeway/clustermesh/peering/records"
+	"causeway/clustermesh/peering/tokens"
 	"causeway/identity"
 	"causeway/internal/version"
 )
@@ -22,12 +25,12 @@ func TestClaimOf06OpensNothingToAnotherOwner(t *testing.T) {
 	t.Parallel()
 	east := newCluster(t, "east", 1)
 	joiner := claiming06(t, "joiner", 2)
-	mustGet[*events](t)(joiner.connect(east.token(TokenOptions{Isolated: true}), ConnectOptions{}))
+	mustGet[*events](t)(joiner.connect(east.token(tokens.Options{Isolated: true}), ConnectOptions{}))
 	east.wantLimits06(t, "joiner", true)
 
 	west := newCluster(t, "west", 3)
 	issuer := claiming06(t, "issuer", 4)
-	mustGet[*events](t)(west.connect(issuer.token(TokenOptions{}), ConnectOptions{Isolated: true}))
+	mustGet[*events](t)(west.connect(issuer.token(tokens.Options{}), ConnectOptions{Isolated: true}))
 	west.wantLimits06(t, "issuer", true)
 }
 
@@ -51,21 +54,21 @@ func TestClustersOf06InOneOwnersMeshKeepTheirPaths(t *testing.T) {
 func TestRenewalKeepsLimits06(t *testing.T) {
 	as := func(v string) identity.ClusterInfo { return identity.ClusterInfo{Version: v} }
 	for name, c := range map[string]struct {
-		old  Peer
+		old  records.Peer
 		want bool
 	}{
-		"made by 0.6.0":       {Peer{Cluster: as(version.Previous), Isolated: true}, false},
-		"made before 0.6.0":   {Peer{Isolated: true}, false},
-		"doubted":             {Peer{Cluster: as(version.Previous), Doubted: true}, true},
-		"ran a later version": {Peer{Cluster: as(version.Development)}, true},
-		"has another CA":      {Peer{Cluster: as(version.Previous), Isolated: true, Authority: "other"}, true},
+		"made by 0.6.0":       {records.Peer{Cluster: as(version.Previous), Isolated: true}, false},
+		"made before 0.6.0":   {records.Peer{Isolated: true}, false},
+		"doubted":             {records.Peer{Cluster: as(version.Previous), Doubted: true}, true},
+		"ran a later version": {records.Peer{Cluster: as(version.Development)}, true},
+		"has another CA":      {records.Peer{Cluster: as(version.Previous), Isolated: true, Authority: "other"}, true},
 	} {
-		c.old.State = Connected
-		var renewal terms
-		renewal.earlier.record = &c.old
+		c.old.State = records.Connected
+		var renewal peerstore.Terms
+		renewal.Earlier.Record = &c.old
 
-		now := Peer{Cluster: as(version.Previous), Isolated: c.old.Isolated}
-		renewal.apply(&now)
+		now := records.Peer{Cluster: as(version.Previous), Isolated: c.old.Isolated}
+		renewal.Apply(&now)
 		if now.Limits06() != c.want {
 			t.Errorf("%s: whether the nodes' servers are closed is not %t", name, c.want)
 		}

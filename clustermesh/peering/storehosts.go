@@ -14,6 +14,9 @@ import (
 	"time"
 
 	"causeway/clustermesh/internal/nodelink"
+	"causeway/clustermesh/peering/internal/hostport"
+	"causeway/clustermesh/peering/internal/peernet"
+	"causeway/clustermesh/peering/records"
 	"causeway/internal/endpointcheck"
 	"causeway/internal/wait"
 	"causeway/internal/wait/hedge"
@@ -35,7 +38,7 @@ func allowedHosts(hosts []string, from net.Addr) []string {
 // storeHosts finds and caches the hosts that etcd's certificates cover.
 type storeHosts struct {
 	cfg     HolderConfig
-	network *network
+	network *peernet.Network
 	known   sync.Map
 }
 
@@ -48,14 +51,14 @@ const busyStoreTimeout = 8 * time.Second
 // servedByEtcd keeps the endpoints whose host is in a certificate of etcd. An agent
 // supplies the endpoints, and could otherwise send peers to a server of its own.
 func (h *storeHosts) servedByEtcd(ctx context.Context, endpoints []string) ([]string, error) {
-	endpoints = endpoints[:min(len(endpoints), maxEndpoints)]
+	endpoints = endpoints[:min(len(endpoints), hostport.Max)]
 	unknown := func(endpoint string) bool {
-		_, ok := h.known.Load(hostOf(endpoint))
+		_, ok := h.known.Load(hostport.Host(endpoint))
 		return !ok
 	}
 	dial := h.cfg.Dial
 	if dial == nil {
-		dial = h.network.dialTCP
+		dial = h.network.DialTCP
 	}
 	var connected, responded atomic.Bool
 	probe := func(timeout time.Duration) (silent bool) {
@@ -71,8 +74,8 @@ func (h *storeHosts) servedByEtcd(ctx context.Context, endpoints []string) ([]st
 			connected.Store(true)
 			if cert := h.storeCertAt(ctx, conn, at); cert != nil {
 				for _, endpoint := range endpoints {
-					if cert.VerifyHostname(hostOf(endpoint)) == nil {
-						h.known.Store(hostOf(endpoint), true)
+					if cert.VerifyHostname(hostport.Host(endpoint)) == nil {
+						h.known.Store(hostport.Host(endpoint), true)
 					}
 				}
 				responded.Store(true)
@@ -102,16 +105,11 @@ func (h *storeHosts) storeCertAt(ctx context.Context, conn net.Conn, endpoint st
 	roots := x509.NewCertPool()
 	roots.AddCert(h.cfg.Authority.Cert)
 	_, state, err := endpointcheck.Handshake(ctx, conn, &tls.Config{
-		MinVersion: tls.VersionTLS12, RootCAs: roots, ServerName: hostOf(endpoint), NextProtos: []string{"h2"},
+		MinVersion: tls.VersionTLS12, RootCAs: roots, ServerName: hostport.Host(endpoint), NextProtos: []string{"h2"},
 		Time: h.network.Now,
 	})
-	if err != nil || state.PeerCertificates[0].Subject.CommonName == nodeServerUser {
+	if err != nil || state.PeerCertificates[0].Subject.CommonName == records.NodeServerUser {
 		return nil
 	}
 	return state.PeerCertificates[0]
-}
-
-func hostOf(endpoint string) string {
-	host, _, _ := net.SplitHostPort(strings.TrimPrefix(endpoint, "https://")) // no certificate covers ""
-	return host
 }

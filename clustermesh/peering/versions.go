@@ -14,14 +14,6 @@ import (
 // A description comes from a running agent. Peer records and the cluster's entry in etcd
 // are no evidence, because they keep the version of the agent that last wrote them.
 
-// checkVersion rejects another cluster that this one does not work with.
-func checkVersion(c identity.ClusterInfo) error {
-	if version.IsPrevious(c.Version) && hidesUnsupportedNodes(c) {
-		return version.Check("a node of cluster "+c.Name, "")
-	}
-	return version.Check("cluster "+c.Name, c.Version)
-}
-
 // checkNodeVersions rejects this cluster if one of its nodes runs an unsupported version,
 // which its description does not show. Only that error matches [version.ErrUnsupported].
 func (l *localCluster) checkNodeVersions(ctx context.Context) error {

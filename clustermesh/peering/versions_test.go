@@ -5,6 +5,13 @@ import (
 	"net/netip"
 	"testing"
 
+	"causeway/clustermesh/peering/declaration"
+	"causeway/clustermesh/peering/internal/mergeplan"
+	"causeway/clustermesh/peering/internal/peeringtest"
+	"causeway/clustermesh/peering/internal/rpc"
+	"causeway/clustermesh/peering/preflight"
+	"causeway/clustermesh/peering/records"
+	"causeway/clustermesh/peering/tokens"
 	"causeway/identity"
 	"causeway/internal/version"
 )
@@ -25,7 +32,7 @@ func running(release string, capabilities ...string) func(*cluster) {
 
 // registerNode adds the entry of a node that runs a release, and returns its key.
 func (c *cluster) registerNode(release string) (key string) {
-	info := sampleInfo(c.Self.Cluster, 1)
+	info := peeringtest.Cluster(c.Self.Cluster, 1)
 	node := identity.Node{
 		Cluster: info.Name, ClusterID: info.ID, Name: "node7", Address: netip.MustParseAddr("192.0.2.7"), Instance: "a",
 		PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.1.7.0/24")}, Incarnation: 1,
@@ -47,7 +54,7 @@ func TestConnectRejectsUnsupportedVersions(t *testing.T) {
 		east := newCluster(t, "east", 2)
 		old := newCluster(t, "old", 1, option)
 		for _, pair := range [][2]*cluster{{east, old}, {old, east}} {
-			_, err := pair[0].connect(pair[1].token(TokenOptions{}), ConnectOptions{})
+			_, err := pair[0].connect(pair[1].token(tokens.Options{}), ConnectOptions{})
 			wantError(t, err, want, installFirst)
 			if pair[0] == east && !errors.Is(err, version.ErrUnsupported) {
 				t.Errorf("%v does not match ErrUnsupported", err)
@@ -70,9 +77,9 @@ func TestOnlyRunningAgentsDecideTheVersion(t *testing.T) {
 	must(t, west.Store.Put(t.Context(), identity.ClusterKey, identity.EncodeCluster(stale)))
 
 	west.mustConnect(east)
-	must(t, east.records.update(t.Context(), east.peer("west"), func(p *Peer) { p.Cluster = stale }))
+	must(t, east.records.Update(t.Context(), east.peer("west"), func(p *records.Peer) { p.Cluster = stale }))
 	north.mustConnect(east)
-	if got := north.state("west"); got != Connected {
+	if got := north.state("west"); got != records.Connected {
 		t.Errorf("the introduced cluster is %q", got)
 	}
 }
@@ -82,13 +89,13 @@ func TestClusterOfThePreviousVersionMayLookBeforeItExists(t *testing.T) {
 	t.Parallel()
 	east := newCluster(t, "east", 2)
 	west := newCluster(t, "west", 1)
-	own := mustGet[side](t)(placeholderSide(east.Mesh, "west"))
-	own.info.Version = version.Previous
+	own := mustGet[preflight.Side](t)(placeholderSide(east.Mesh, "west"))
+	own.Info.Version = version.Previous
 
-	c := west.newConnect(mustGet[Token](t)(east.CreateToken(t.Context(), TokenOptions{})))
+	c := west.newConnect(mustGet[tokens.Token](t)(east.CreateToken(t.Context(), tokens.Options{})))
 	must(t, c.dial(t.Context(), own, discardCheck))
 	defer c.link.Close()
-	mustGet[*LookResponse](t)(c.look(t.Context(), own, false))
+	mustGet[*rpc.LookResponse](t)(c.look(t.Context(), own, false))
 }
 
 func TestIntroductionRejectsAnUnsupportedVersion(t *testing.T) {
@@ -99,7 +106,7 @@ func TestIntroductionRejectsAnUnsupportedVersion(t *testing.T) {
 	old.mustConnect(hub)
 	old.registerNode(tooOld)
 
-	_, err := east.connect(hub.token(TokenOptions{}), ConnectOptions{})
+	_, err := east.connect(hub.token(tokens.Options{}), ConnectOptions{})
 	wantError(t, err, "connected with hub, but not with old", installFirst)
 	if here, there := east.state("old"), old.state("east"); here != "" || there != "" {
 		t.Errorf("the records are %q and %q", here, there)
@@ -123,16 +130,16 @@ func TestMergeRejectsAMeshWithAnUnsupportedVersion(t *testing.T) {
 }
 
 func TestSurveyFindsUnsupportedMembers(t *testing.T) {
-	old := mustGet[side](t)(placeholderSide("causeway", "old"))
-	old.info.Version = tooOld
-	for _, m := range []*Member{{Side: old.message()}, {Outdated: true}} {
+	old := mustGet[preflight.Side](t)(placeholderSide("causeway", "old"))
+	old.Info.Version = tooOld
+	for _, m := range []*rpc.Member{{Side: old.Message()}, {Outdated: true}} {
 		m.Name = "old"
-		m.Authority = old.authority[:]
-		found := mustGet[member](t)(parseMember(m))
-		if len(found.conflicts) != 1 {
-			t.Fatalf("got the conflicts %q", found.conflicts)
+		m.Authority = old.Authority[:]
+		found := mustGet[mergeplan.Member](t)(mergeplan.ParseMember(m))
+		if len(found.Conflicts) != 1 {
+			t.Fatalf("got the conflicts %q", found.Conflicts)
 		}
-		wantError(t, errors.New(found.conflicts[0]), "cluster old runs", installFirst)
+		wantError(t, errors.New(found.Conflicts[0]), "cluster old runs", installFirst)
 	}
 }
 
@@ -143,7 +150,7 @@ func TestPeeringWithAnUnsupportedVersion(t *testing.T) {
 		east := newDeclaring(t, "east", 1, option)
 		west := newDeclaring(t, "west", 2)
 		declareBoth(east, west)
-		west.want("east", ReasonPeerTooOld, installFirst)
+		west.want("east", declaration.ReasonPeerTooOld, installFirst)
 		if here, there := west.state("east"), east.state("west"); here != "" || there != "" {
 			t.Errorf("the records are %q and %q", here, there)
 		}
@@ -153,5 +160,5 @@ func TestPeeringWithAnUnsupportedVersion(t *testing.T) {
 	west := newDeclaring(t, "west", 1)
 	west.registerNode(tooOld)
 	declareBoth(east, west)
-	west.want("east", ReasonConflict, "node west/node7 runs "+tooOld)
+	west.want("east", declaration.ReasonConflict, "node west/node7 runs "+tooOld)
 }

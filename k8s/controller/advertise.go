@@ -9,7 +9,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/tokens"
 	"causeway/k8s"
 	"causeway/k8s/internal/peerings"
 	"causeway/k8s/objects"
@@ -88,7 +88,7 @@ func (a *advertiser) run(ctx context.Context, store kvstore.Store, log *slog.Log
 		case <-ctx.Done():
 			return
 		}
-		err := peering.PublishTransit(ctx, store, addresses)
+		err := tokens.PublishTransit(ctx, store, addresses)
 		if err != nil && ctx.Err() == nil {
 			log.Warn("failed to publish the transit addresses; retrying", "error", err)
 		}

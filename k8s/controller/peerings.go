@@ -10,6 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/meta"
 
 	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/declaration"
 	"causeway/internal/wait"
 	"causeway/k8s/internal/peerings"
 	"causeway/kvstore"
@@ -131,8 +132,8 @@ func (c *controller) reconcilePeerings(ctx context.Context, client *peerings.Cli
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	objects := map[string]*peerings.Peering{}
-	invalid := map[string]*peering.Standing{}
-	var all []peering.Declaration
+	invalid := map[string]*declaration.Standing{}
+	var all []declaration.Declaration
 	for _, name := range client.Names() {
 		if p := client.Get(name); p != nil {
 			d := client.Declaration(ctx, p)
@@ -140,7 +141,7 @@ func (c *controller) reconcilePeerings(ctx context.Context, client *peerings.Cli
 		}
 	}
 	watching.Go(func() {
-		gone := func(d peering.Declaration) bool {
+		gone := func(d declaration.Declaration) bool {
 			p := client.Get(d.Peer)
 			return p == nil || string(p.UID) != d.UID
 		}
@@ -149,7 +150,7 @@ func (c *controller) reconcilePeerings(ctx context.Context, client *peerings.Cli
 		}
 		cancel()
 	})
-	reconciler.Reconcile(ctx, all, func(peer string, s peering.Standing) {
+	reconciler.Reconcile(ctx, all, func(peer string, s declaration.Standing) {
 		if ctx.Err() != nil {
 			return // The standing is about the cancellation.
 		}

@@ -5,7 +5,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/peerstore"
 	"causeway/k8s/etcdkeeper"
 )
 
@@ -25,7 +25,7 @@ func (c *controller) startPeerList(ctx context.Context, tasks *errgroup.Group) e
 		return err
 	}
 
-	list := &peering.PeerList{Store: c.store, Authority: ca, Load: client.LoadPeers, Save: client.SavePeers, Log: c.Log}
+	list := &peerstore.PeerList{Store: c.store, Authority: ca, Load: client.LoadPeers, Save: client.SavePeers, Log: c.Log}
 	tasks.Go(func() error {
 		list.Run(ctx)
 		return nil

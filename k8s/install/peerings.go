@@ -17,6 +17,8 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/declaration"
+	"causeway/clustermesh/peering/records"
 	"causeway/internal/kinds"
 	peerscope "causeway/internal/scope"
 	"causeway/k8s"
@@ -63,7 +65,7 @@ type PeeringEnd struct {
 	// Transit lists its transit port, if it exposes one.
 	Transit []string
 	// Path is spec.path, and Via spec.via.
-	Path peering.PathChoice
+	Path records.PathChoice
 	Via  string
 	// Scope is what this cluster exports to the other and imports from it.
 	Scope peerscope.Scope
@@ -142,7 +144,7 @@ func PeeringManifests(namespace string, ends [2]PeeringEnd) (manifests [2][]byte
 	shared := rand.Text() + rand.Text()
 	for i, own := range ends {
 		peer := ends[1-i]
-		d := peering.Declaration{
+		d := declaration.Declaration{
 			Peer: peer.Name, Endpoints: peer.Endpoints, TransitEndpoints: peer.Transit, Path: peer.Path,
 			Secret: []byte(shared), Via: peer.Via,
 		}

@@ -7,7 +7,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
-	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/declaration"
 	"causeway/internal/dev/testenv"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/internal/peerings"
@@ -37,7 +37,7 @@ func TestPeeringOriginAndUninstall(t *testing.T) {
 	west := kube.OfKind(peerings.APIVersion, peerings.Kind)
 	west.SetName("west")
 	west.Object["spec"] = map[string]any{"secretRef": map[string]any{"name": "west"}}
-	create := func() peering.Origin {
+	create := func() declaration.Origin {
 		t.Helper()
 		must(c.api.apply(ctx, []kube.Entry{crd}, false, false, quiet))
 		testenv.Eventually(t, "the Peering is created", func() bool {

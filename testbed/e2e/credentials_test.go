@@ -18,8 +18,13 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/metadata"
+
 	"causeway/clustermesh/ca/nodecreds"
-	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/castore"
+	"causeway/clustermesh/peering/records"
 	"causeway/identity"
 	"causeway/identity/nodeapi"
 	"causeway/identity/spiffe/svid"
@@ -28,10 +33,6 @@ import (
 	"causeway/kvstore/etcd"
 	"causeway/observe/api"
 	"causeway/testbed"
-
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials"
-	"google.golang.org/grpc/metadata"
 )
 
 // asNode uses the credentials of one of east's nodes, from its network namespace.
@@ -101,7 +102,7 @@ func (n asNode) wantConfined(store kvstore.Store) {
 	impostor := node1
 	impostor.Name = n.name
 	address := identity.AddressKey("east", node1.PodSide().Next().Next().Next())
-	_, readCA := store.Get(ctx, peering.AuthorityKey)
+	_, readCA := store.Get(ctx, castore.Key)
 	for what, err := range map[string]error{
 		"overwrite node1's entry":         store.Put(ctx, entry.Key, entry.Value, kvstore.Leased),
 		"delete node1's entry":            store.Delete(ctx, entry.Key),
@@ -110,7 +111,7 @@ func (n asNode) wantConfined(store kvstore.Store) {
 		"write node1's backends":          store.Put(ctx, kvstore.Prefix+"slices/east/default/shop/node1", []byte("{}"), kvstore.Leased),
 		"replace the trust bundle":        store.Put(ctx, svid.BundleKey("east"), []byte("{}")),
 		"read the CA key":                 readCA,
-		"write a peer record":             store.Put(ctx, peering.PeerKey("north"), []byte("{}")),
+		"write a peer record":             store.Put(ctx, records.PeerKey("north"), []byte("{}")),
 		"write a peering token":           store.Put(ctx, kvstore.PrivatePrefix+"tokens/aaaaaaaaaaaaa", []byte("{}")),
 		"undo a revocation":               store.Delete(ctx, nodecreds.RevokedPrefix+"node1"),
 	} {
@@ -261,7 +262,7 @@ func TestMachinesMigrate(t *testing.T) {
 	m := newMesh(t)
 	in := m.bed.Internals()
 	shared := m.storeWith("east", in.Path("east", "node1", "pki"), "agent.crt", "agent.key", "ca.crt")
-	if _, err := shared.Get(t.Context(), peering.AuthorityKey); err != nil {
+	if _, err := shared.Get(t.Context(), castore.Key); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := m.cli("node", "revoke", "node2"); err == nil || !strings.Contains(err.Error(), "share one credential") {

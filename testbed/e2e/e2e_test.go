@@ -20,7 +20,7 @@ import (
 	"testing"
 	"time"
 
-	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/records"
 	"causeway/identity"
 	"causeway/internal/dev/testenv"
 	"causeway/internal/wait"
@@ -702,8 +702,8 @@ func TestBadEntriesAreRefusedAndShown(t *testing.T) {
 
 	// So are the own cluster's records of peers: of one that is followed, and of one that never was.
 	own := m.store("east")
-	followed := peering.PeerKey("west")
-	unknown := peering.PeerKey("south")
+	followed := records.PeerKey("west")
+	unknown := records.PeerKey("south")
 	record, err := own.Get(t.Context(), followed)
 	if err != nil {
 		t.Fatal(err)

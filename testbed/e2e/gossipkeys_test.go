@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"causeway/clustermesh/gossip"
-	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/gossipkeys"
 	"causeway/identity"
 	"causeway/internal/dev/testenv"
 	"causeway/testbed"
@@ -119,7 +119,7 @@ func (m *mesh) loseGossipKeys(backup string) {
 	m.start(store)
 	etcd := m.store("east")
 	m.eventually("east has generated a key", func() string {
-		if _, err := etcd.Get(m.Context(), peering.RingKey); err != nil {
+		if _, err := etcd.Get(m.Context(), gossipkeys.RingKey); err != nil {
 			return err.Error()
 		}
 		return ""

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"causeway/agent"
-	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/records"
 	"causeway/identity"
 	"causeway/internal/dev/testenv"
 	"causeway/testbed"
@@ -272,7 +272,7 @@ func TestLocalNamesAreGuarded(t *testing.T) {
 	m.connect("east", "west")
 
 	store := m.store("east")
-	key := peering.PeerKey("west")
+	key := records.PeerKey("west")
 	record, err := store.Get(t.Context(), key)
 	if err == nil {
 		err = store.Put(t.Context(), key, []byte(strings.Replace(string(record.Value), "10.200.0.0/16", "10.77.0.0/16", 1)))

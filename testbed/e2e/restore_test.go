@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/castore"
 	"causeway/identity/pki"
 	"causeway/internal/dev/testenv"
 	"causeway/kvstore"
@@ -94,7 +94,7 @@ func TestRestoreRejectsAnotherCA(t *testing.T) {
 	}
 	first := kvstore.Prefix + "clusterips/east/first"
 	text, err := json.Marshal(api.Backup{Version: api.BackupVersion, Cluster: "east", Entries: []api.BackupEntry{
-		{Key: first}, {Key: peering.AuthorityKey, Value: peering.EncodeAuthority(ca)},
+		{Key: first}, {Key: castore.Key, Value: castore.Encode(ca)},
 	}})
 	dir := t.TempDir()
 	file := filepath.Join(dir, "east.json")

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/records"
 	"causeway/internal/dev/testenv"
 	"causeway/observe/api"
 	"causeway/testbed"
@@ -37,7 +37,7 @@ func (m *mesh) mustJoin(to, cluster string, parts ...string) {
 // linkKeys returns the keys in a node's copy of a peer record, in base64.
 func (m *mesh) linkKeys(cluster, node, peer string) (keys []string) {
 	m.Helper()
-	var record peering.Peer
+	var record records.Peer
 	text, err := os.ReadFile(m.stateFile(cluster, node, "peers", peer, "record.json"))
 	if err == nil {
 		err = json.Unmarshal(text, &record)

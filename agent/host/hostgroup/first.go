@@ -15,6 +15,7 @@ import (
 
 	"causeway/agent"
 	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/tokens"
 	"causeway/identity"
 	"causeway/internal/validate"
 	"causeway/observe/api"
@@ -23,7 +24,7 @@ import (
 
 // asFirst returns the steps of a group's first host.
 func (j *joiner) asFirst() (func(context.Context) error, error) {
-	t, err := peering.ParseToken(j.Token)
+	t, err := tokens.Parse(j.Token)
 	switch {
 	case err != nil:
 		return nil, err
@@ -47,7 +48,7 @@ func (j *joiner) asFirst() (func(context.Context) error, error) {
 	}, nil
 }
 
-func (j *joiner) createGroup(ctx context.Context, t peering.Token) error {
+func (j *joiner) createGroup(ctx context.Context, t tokens.Token) error {
 	id := rand.Text()[:12]
 	cfg := &j.Config
 	address, err := j.planGroup(ctx, t, id)
@@ -89,7 +90,7 @@ func (j *joiner) enrollSelf(ctx context.Context, address netip.Addr) error {
 
 // planGroup fills in settings that fit the token's cluster, and returns the
 // host's address. It changes nothing.
-func (j *joiner) planGroup(ctx context.Context, t peering.Token, id string) (none netip.Addr, err error) {
+func (j *joiner) planGroup(ctx context.Context, t tokens.Token, id string) (none netip.Addr, err error) {
 	cfg := &j.Config
 	hostname, _ := os.Hostname()
 	cfg.Node.Name = cmp.Or(cfg.Node.Name, nameOf(hostname))
@@ -136,7 +137,7 @@ func hasIPv6() bool {
 	return string(disabled) == "0\n"
 }
 
-func (j *joiner) survey(ctx context.Context, t peering.Token) (peering.Issuer, error) {
+func (j *joiner) survey(ctx context.Context, t tokens.Token) (peering.Issuer, error) {
 	group := j.Config.Cluster.Name
 	j.Print("contacting %s", t.Cluster)
 	issuer, err := peering.SurveyIssuer(ctx, t, group, j.Config.Transit.LoadProxy())
@@ -154,7 +155,7 @@ func (j *joiner) survey(ctx context.Context, t peering.Token) (peering.Issuer, e
 	return issuer, err
 }
 
-func pathAdvice(t peering.Token) string {
+func pathAdvice(t tokens.Token) string {
 	if len(t.Transit) > 0 {
 		return "allow TCP, and if possible UDP, from this host to " + strings.Join(t.Transit, " or ")
 	}
@@ -164,7 +165,7 @@ func pathAdvice(t peering.Token) string {
 }
 
 // connect starts the agent and connects the group, unless it is connected.
-func (j *joiner) connect(ctx context.Context, t peering.Token, repeated bool) error {
+func (j *joiner) connect(ctx context.Context, t tokens.Token, repeated bool) error {
 	if err := j.record.openFirewall(ctx, j.Print); err != nil {
 		return err
 	}
@@ -220,7 +221,7 @@ func (j *joiner) useToken(ctx context.Context, admin *api.Client, missing string
 }
 
 // earlierIntroductions lists the clusters that a repeated join should reach. Only an unused token tells.
-func (j *joiner) earlierIntroductions(ctx context.Context, t peering.Token) []string {
+func (j *joiner) earlierIntroductions(ctx context.Context, t tokens.Token) []string {
 	issuer, err := peering.SurveyIssuer(ctx, t, j.record.Group, j.Config.Transit.LoadProxy())
 	if err != nil {
 		return j.record.Missing

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/peercheck"
 	"causeway/internal/wait"
 	"causeway/observe/api"
 )
@@ -70,7 +70,7 @@ func checkPeer(ctx context.Context, p api.Peer) error {
 		if err != nil {
 			return err
 		}
-		if k := event.Check; k != nil && k.To == p.Name && k.Name == peering.CheckPods && k.Outcome == string(peering.OK) {
+		if k := event.Check; k != nil && k.To == p.Name && k.Name == peercheck.CheckPods && k.Outcome == string(peercheck.OK) {
 			return nil
 		}
 		verdict = event.Verdict

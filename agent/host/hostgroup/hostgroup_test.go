@@ -12,6 +12,7 @@ import (
 
 	"causeway/agent"
 	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/addressplan"
 	"causeway/identity"
 )
 
@@ -48,7 +49,7 @@ func TestPlannedCIDRsOverlapNothing(t *testing.T) {
 			if err != nil || len(got.PodCIDRs) != c.families || len(got.ServiceCIDRs) != c.families {
 				t.Fatalf("%s: %+v, %v", c.name, got, err)
 			}
-			taken := append(prefixes(c.routes+" "+c.issuer+" "+c.peer+" "+c.alsoAvoid), peering.DefaultAliases...)
+			taken := append(prefixes(c.routes+" "+c.issuer+" "+c.peer+" "+c.alsoAvoid), addressplan.DefaultPool...)
 			for _, p := range slices.Concat(got.PodCIDRs, got.ServiceCIDRs) {
 				if p != p.Masked() || slices.ContainsFunc(taken, p.Overlaps) {
 					t.Fatalf("%s: %s is unaligned, or overlaps %v", c.name, p, taken)

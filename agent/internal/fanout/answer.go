@@ -13,6 +13,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/records"
 	"causeway/observe/flow"
 )
 
@@ -77,7 +78,7 @@ func (m *Mesh) readRequest(peer string, encoded []byte) (req request, err error)
 		return req, errors.New("a peer can read flows only as itself")
 	}
 	peers := m.cfg.Peers()
-	i := slices.IndexFunc(peers, func(p peering.Peer) bool { return p.Name() == peer })
+	i := slices.IndexFunc(peers, func(p records.Peer) bool { return p.Name() == peer })
 	if i < 0 {
 		return req, errors.New("it is not connected to this cluster")
 	}

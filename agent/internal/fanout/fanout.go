@@ -19,7 +19,7 @@ import (
 	"time"
 
 	"causeway/agent/internal/history"
-	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/records"
 	"causeway/identity"
 	"causeway/internal/scope"
 	"causeway/internal/wait/rtt"
@@ -36,7 +36,7 @@ type Config struct {
 	Cluster       func() identity.ClusterInfo
 	// Nodes lists the nodes of this cluster or of a peer.
 	Nodes     func(cluster string) []Node
-	Peers     func() []peering.Peer
+	Peers     func() []records.Peer
 	Transport func() Transport
 	// Exports returns a peer's export scope, and IsLocalNamespace whether a
 	// namespace is hidden from all peers. If nil, they hide nothing.
@@ -71,7 +71,7 @@ type Node struct {
 // Transport carries requests to other agents. See [peering.Service].
 type Transport interface {
 	AskNodeFlows(ctx context.Context, endpoint string, request []byte, receive func([]byte) error) error
-	AskPeerFlows(ctx context.Context, peer peering.Peer, request []byte, receive func([]byte) error) error
+	AskPeerFlows(ctx context.Context, peer records.Peer, request []byte, receive func([]byte) error) error
 }
 
 // Mesh is the [flow.Observer] of every scope.
@@ -126,7 +126,7 @@ func (m *Mesh) nodeQuery(n Node) func(context.Context, request, func(message) er
 	}
 }
 
-func (m *Mesh) peerQuery(p peering.Peer) func(context.Context, request, func(message) error) error {
+func (m *Mesh) peerQuery(p records.Peer) func(context.Context, request, func(message) error) error {
 	return func(ctx context.Context, req request, yield func(message) error) error {
 		nodes := m.cfg.Nodes(p.Name())
 		if len(nodes) > 0 && !slices.ContainsFunc(nodes, func(n Node) bool { return n.Down == "" }) {

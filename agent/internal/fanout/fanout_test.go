@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/records"
 	"causeway/observe/flow"
 )
 
@@ -142,12 +143,12 @@ func TestDisconnectEndsStreams(t *testing.T) {
 	connect(east, west)
 	f := e1.following(flow.Query{})
 	f.untilState("west/w1", "")
-	west.changePeer("east", func(p *peering.Peer) { *p = peering.Peer{} })
+	west.changePeer("east", func(p *records.Peer) { *p = records.Peer{} })
 	f.until("west to end the stream", func() bool { return f.nodes["west/"].Error != "" })
 	if got := e1.query(flow.Query{}).nodes["west/"]; !strings.Contains(got.Error, "not connected") {
 		t.Errorf("a new query got %+v", got)
 	}
-	east.changePeer("west", func(p *peering.Peer) { *p = peering.Peer{} })
+	east.changePeer("west", func(p *records.Peer) { *p = records.Peer{} })
 	f.untilState("west/", "disconnected")
 }
 

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/records"
 	"causeway/identity"
 	"causeway/internal/dev/testenv/fuzzdoc"
 	"causeway/observe/flow"
@@ -55,8 +55,8 @@ func FuzzPeerResponse(f *testing.F) {
 }
 
 func FuzzPeerRequest(f *testing.F) {
-	m := New(Config{Peers: func() []peering.Peer {
-		return []peering.Peer{{Cluster: identity.ClusterInfo{Name: "west", ID: 2}}}
+	m := New(Config{Peers: func() []records.Peer {
+		return []records.Peer{{Cluster: identity.ClusterInfo{Name: "west", ID: 2}}}
 	}})
 	fuzzdoc.Run(f, []string{
 		`{"operation":"observe","query":{"last":3,"include":[{"paths":["^/a"]}]},"aliases":[{}]}`,

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/castore"
+	"causeway/clustermesh/peering/records"
 	"causeway/identity"
 	"causeway/identity/pki"
 	"causeway/kvstore"
@@ -35,7 +37,7 @@ type cluster struct {
 
 	mu    sync.Mutex
 	nodes []*node
-	peers map[string]peering.Peer
+	peers map[string]records.Peer
 }
 
 type node struct {
@@ -52,11 +54,11 @@ func newCluster(t *testing.T, name string, id identity.ClusterID, pods string) *
 	authority, err := pki.NewAuthority(name, time.Now())
 	must(t, err)
 	c := &cluster{
-		t: t, authority: authority, etcd: etcd.NewMemory(), peers: map[string]peering.Peer{},
+		t: t, authority: authority, etcd: etcd.NewMemory(), peers: map[string]records.Peer{},
 		info: identity.ClusterInfo{Name: name, ID: id, PodCIDRs: []netip.Prefix{netip.MustParsePrefix(pods)}},
 	}
 	t.Cleanup(func() { c.etcd.Close() })
-	must(t, peering.StoreAuthority(t.Context(), c.etcd, authority))
+	must(t, castore.Put(t.Context(), c.etcd, authority))
 	return c
 }
 
@@ -71,7 +73,7 @@ func (c *cluster) addNode(name string, change ...func(*Config, *peering.Config))
 	served := peering.Config{
 		Self: self, Store: c.etcd,
 		Follows: func(cluster, user string) bool {
-			return slices.ContainsFunc(c.listPeers(), func(p peering.Peer) bool {
+			return slices.ContainsFunc(c.listPeers(), func(p records.Peer) bool {
 				return p.Name() == cluster && p.User == user
 			})
 		},
@@ -126,7 +128,7 @@ func (c *cluster) listNodes(cluster string) (nodes []Node) {
 	return nodes
 }
 
-func (c *cluster) listPeers() (all []peering.Peer) {
+func (c *cluster) listPeers() (all []records.Peer) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, p := range c.peers {
@@ -135,7 +137,7 @@ func (c *cluster) listPeers() (all []peering.Peer) {
 	return all
 }
 
-func (c *cluster) changePeer(name string, change func(*peering.Peer)) {
+func (c *cluster) changePeer(name string, change func(*records.Peer)) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	p := c.peers[name]
@@ -148,11 +150,11 @@ func (c *cluster) changePeer(name string, change func(*peering.Peer)) {
 }
 
 // credentials returns the record of a cluster whose CA has issued a certificate to user.
-func (c *cluster) credentials(user string) peering.Peer {
+func (c *cluster) credentials(user string) records.Peer {
 	pair, err := c.authority.Issue(pki.Request{User: user}, time.Now())
 	must(c.t, err)
-	p := peering.Peer{
-		Cluster: c.info, State: peering.Connected, Authority: string(c.authority.CertPEM()), Cert: string(pair.Cert),
+	p := records.Peer{
+		Cluster: c.info, State: records.Connected, Authority: string(c.authority.CertPEM()), Cert: string(pair.Cert),
 		Key: string(pair.Key), User: user,
 	}
 	for _, n := range c.listNodes(c.info.Name) {
@@ -166,7 +168,7 @@ func connect(a, b *cluster) {
 	for from, to := range map[*cluster]*cluster{a: b, b: a} {
 		record := to.credentials(users[from])
 		record.User = users[to]
-		from.changePeer(to.info.Name, func(p *peering.Peer) { *p = record })
+		from.changePeer(to.info.Name, func(p *records.Peer) { *p = record })
 	}
 }
 

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"causeway/agent/internal/history"
-	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/records"
 	"causeway/internal/wait/rtt"
 	"causeway/observe/api"
 	"causeway/observe/flow"
@@ -32,7 +32,7 @@ func (m *Mesh) History(ctx context.Context, q api.HistoryQuery) (*api.History, e
 		return nil, err
 	}
 
-	var peers []peering.Peer
+	var peers []records.Peer
 	if cmp.Or(q.Scope, flow.Mesh) == flow.Mesh {
 		peers = m.cfg.Peers()
 	}
@@ -112,7 +112,7 @@ func (m *Mesh) nodeTestimony(ctx context.Context, n Node, req request) (history.
 }
 
 // peerHistory returns what a peer tells this cluster of its events.
-func (m *Mesh) peerHistory(ctx context.Context, p peering.Peer, period time.Duration) (h api.History) {
+func (m *Mesh) peerHistory(ctx context.Context, p records.Peer, period time.Duration) (h api.History) {
 	missing := func(err error) api.History {
 		h.Missing = append(h.Missing, flow.NodeState{Node: p.Name() + "/", Error: text(err.Error(), maxText)})
 		return h

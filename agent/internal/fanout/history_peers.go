@@ -4,7 +4,7 @@ import (
 	"slices"
 	"strings"
 
-	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/records"
 	"causeway/lb"
 	"causeway/observe/api"
 	"causeway/observe/flow"
@@ -25,8 +25,8 @@ func (m *Mesh) historyViewOf(peer string) historyView {
 	v := historyView{exposed: m.exposureTo(peer), known: []string{m.cfg.Self.Cluster, peer}}
 
 	peers := m.cfg.Peers()
-	private := func(p peering.Peer) bool { return p.Isolated || p.Scope.Limited() }
-	if slices.ContainsFunc(peers, func(p peering.Peer) bool { return p.Name() == peer && !private(p) }) {
+	private := func(p records.Peer) bool { return p.Isolated || p.Scope.Limited() }
+	if slices.ContainsFunc(peers, func(p records.Peer) bool { return p.Name() == peer && !private(p) }) {
 		for _, p := range peers {
 			if !private(p) {
 				v.known = append(v.known, p.Name())

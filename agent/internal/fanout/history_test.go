@@ -8,6 +8,7 @@ import (
 
 	"causeway/agent/internal/history"
 	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/records"
 	"causeway/internal/scope"
 	"causeway/observe/api"
 )
@@ -52,7 +53,7 @@ func TestHistoryRespectsScopesAndIsolation(t *testing.T) {
 	exports := func(cfg *Config, _ *peering.Config) {
 		cfg.Exports = func(peer string) scope.Namespaces {
 			peers := west.listPeers()
-			return peers[slices.IndexFunc(peers, func(p peering.Peer) bool { return p.Name() == peer })].Scope.Export
+			return peers[slices.IndexFunc(peers, func(p records.Peer) bool { return p.Name() == peer })].Scope.Export
 		}
 	}
 	e1 := east.addNode("e1")
@@ -70,15 +71,15 @@ func TestHistoryRespectsScopesAndIsolation(t *testing.T) {
 	want("for one Service", api.HistoryQuery{Service: "shop/cart"},
 		"west: north is unreachable", "west: shop/cart failed over to east: north is unreachable")
 
-	west.changePeer("north", func(p *peering.Peer) { p.Isolated = true })
+	west.changePeer("north", func(p *records.Peer) { p.Isolated = true })
 	want("with an isolated third cluster", api.HistoryQuery{},
 		"west: secret/db failed over to east: another cluster is unreachable",
 		"west: shop/cart failed over to east: another cluster is unreachable")
 
 	limited, err := scope.Only("shop")
 	must(t, err)
-	west.changePeer("north", func(p *peering.Peer) { p.Isolated = false })
-	west.changePeer("east", func(p *peering.Peer) { p.Scope.Export = limited })
+	west.changePeer("north", func(p *records.Peer) { p.Isolated = false })
+	west.changePeer("east", func(p *records.Peer) { p.Scope.Export = limited })
 	want("with a scope", api.HistoryQuery{}, "west: shop/cart failed over to east: another cluster is unreachable")
 }
 

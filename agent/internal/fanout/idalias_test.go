@@ -3,7 +3,7 @@ package fanout
 import (
 	"testing"
 
-	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/records"
 	"causeway/identity"
 	"causeway/observe/flow"
 )
@@ -16,8 +16,8 @@ func TestFlowsHaveTheReadersClusterIDs(t *testing.T) {
 	w1 := west.addNode("w1")
 	w2 := west.addNode("w2")
 	connect(east, west)
-	alias := func(local, knownAs identity.ClusterID) func(*peering.Peer) {
-		return func(p *peering.Peer) {
+	alias := func(local, knownAs identity.ClusterID) func(*records.Peer) {
+		return func(p *records.Peer) {
 			p.Cluster.ID = local
 			p.IDAlias = identity.IDAlias{Real: 1, KnownAs: knownAs}
 		}

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/records"
 	"causeway/identity"
 	"causeway/identity/pki"
 	"causeway/observe/flow"
@@ -120,7 +121,7 @@ func TestOnlyAgentsAndPeersAreServed(t *testing.T) {
 	forged := west.credentials("forged")
 	forged.Cert = foreign.Cert
 	forged.Key = foreign.Key
-	for _, p := range []peering.Peer{
+	for _, p := range []records.Peer{
 		west.credentials(pki.UserXDS), west.credentials(pki.PeerUser("east")),
 		west.credentials("peering.east.causeway"), forged,
 	} {
@@ -183,7 +184,7 @@ func TestOverlappingCIDRs(t *testing.T) {
 		aliases := func(i int) identity.Aliases {
 			return identity.Aliases{{Real: netip.MustParsePrefix(real), Local: netip.MustParsePrefix(alias[i])}}
 		}
-		east.changePeer("west", func(p *peering.Peer) { p.Aliases = aliases(0) })
+		east.changePeer("west", func(p *records.Peer) { p.Aliases = aliases(0) })
 		client := east.pod("client", 7)
 		server := west.pod("server", 7)
 		inEast := localized(server, "west", aliases(0))

@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"causeway/clustermesh/gossip"
-	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/gossipkeys"
 	"causeway/internal/codec"
 	"causeway/internal/wait"
 	"causeway/kvstore"
@@ -34,10 +34,10 @@ type Syncer struct {
 
 // Run syncs the keyrings until ctx is done.
 func (s *Syncer) Run(ctx context.Context) error {
-	watch := s.Store.Watch(ctx, peering.RingKey)
+	watch := s.Store.Watch(ctx, gossipkeys.RingKey)
 	tick := time.NewTicker(ringInterval)
 	defer tick.Stop()
-	var stored peering.StoredRing
+	var stored gossipkeys.StoredRing
 	for {
 		select {
 		case <-tick.C:
@@ -50,7 +50,7 @@ func (s *Syncer) Run(ctx context.Context) error {
 				continue
 			}
 			for _, ev := range batch.Events {
-				if ev.Key == peering.RingKey {
+				if ev.Key == gossipkeys.RingKey {
 					stored = s.learn(ev)
 				}
 			}
@@ -62,8 +62,8 @@ func (s *Syncer) Run(ctx context.Context) error {
 }
 
 // ringToStore returns a node's keyring, and whether it should replace the stored one.
-func ringToStore(own gossip.Ring, stored peering.StoredRing) (ring peering.StoredRing, due bool) {
-	ring = peering.StoredRing(own)
+func ringToStore(own gossip.Ring, stored gossipkeys.StoredRing) (ring gossipkeys.StoredRing, due bool) {
+	ring = gossipkeys.StoredRing(own)
 	// Either etcd has no keys, or it lost this cluster's first key and a new node has
 	// stored another.
 	if own.At == stored.At && !slices.EqualFunc(own.Keys, stored.Keys, bytes.Equal) {
@@ -81,7 +81,7 @@ func (s *Syncer) Problems() []string {
 }
 
 // learn installs the keyring in etcd if it is newer, and returns it.
-func (s *Syncer) learn(ev kvstore.Event) (stored peering.StoredRing) {
+func (s *Syncer) learn(ev kvstore.Event) (stored gossipkeys.StoredRing) {
 	if ev.Kind == kvstore.EventDelete {
 		return stored
 	}
@@ -116,12 +116,12 @@ func (s *Syncer) write(ctx context.Context) {
 }
 
 func (s *Syncer) tryWrite(ctx context.Context) error {
-	entry, err := s.Store.Get(ctx, peering.RingKey)
+	entry, err := s.Store.Get(ctx, gossipkeys.RingKey)
 	missing := errors.Is(err, kvstore.ErrNotFound)
 	if err != nil && !missing {
 		return err
 	}
-	var stored peering.StoredRing
+	var stored gossipkeys.StoredRing
 	_ = codec.Unmarshal(entry.Value, &stored) // damaged keys count as the oldest
 	ring, due := ringToStore(s.Member.Ring(), stored)
 	value, err := json.Marshal(ring)
@@ -129,9 +129,9 @@ func (s *Syncer) tryWrite(ctx context.Context) error {
 	case err != nil || !due:
 		return err
 	case missing:
-		return s.Store.Create(ctx, peering.RingKey, value)
+		return s.Store.Create(ctx, gossipkeys.RingKey, value)
 	}
-	return s.Store.CompareAndSwap(ctx, peering.RingKey, entry.Revision, value)
+	return s.Store.CompareAndSwap(ctx, gossipkeys.RingKey, entry.Revision, value)
 }
 
 // ringTimeout is shorter than a step of a rotation, so that the error reaches the

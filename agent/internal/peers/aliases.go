@@ -8,7 +8,8 @@ import (
 	"slices"
 	"time"
 
-	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/addressplan"
+	"causeway/clustermesh/peering/records"
 )
 
 const (
@@ -30,9 +31,9 @@ func AliasedBefore(dir string) ([]int, error) {
 }
 
 // aliasedIDs returns the sorted IDs of the peers whose pods have aliases.
-func aliasedIDs(stored []peering.Peer) (ids []int) {
+func aliasedIDs(stored []records.Peer) (ids []int) {
 	for _, r := range stored {
-		if r.State != peering.Left && r.CheckAliases() == nil && r.HasPodAliases() {
+		if r.State != records.Left && r.CheckAliases() == nil && r.HasPodAliases() {
 			ids = append(ids, int(r.Cluster.ID))
 		}
 	}
@@ -42,14 +43,14 @@ func aliasedIDs(stored []peering.Peer) (ids []int) {
 
 // withTrustedAliases replaces a record's aliases with those in use on this
 // node, if they were edited manually.
-func (p *Peers) withTrustedAliases(record peering.Peer) peering.Peer {
+func (p *Peers) withTrustedAliases(record records.Peer) records.Peer {
 	err := record.CheckAliases()
 	if err == nil {
 		return record
 	}
-	p.cfg.Refusals.Add(p.cfg.Self.Cluster, peering.PeerKey(record.Name()), err)
+	p.cfg.Refusals.Add(p.cfg.Self.Cluster, records.PeerKey(record.Name()), err)
 
-	var known peering.Peer
+	var known records.Peer
 	if c := p.cfg.Channels.Get(record.Name()); c != nil && !storeChanged(c.Peer(), record) {
 		known = c.Peer()
 	}
@@ -85,7 +86,7 @@ func (p *Peers) maintainAliases(ctx context.Context) {
 func (p *Peers) updateAliases(ctx context.Context, c *Channel) {
 	record := c.Peer()
 	state := c.Follower.State()
-	key := peering.PeerKey(c.Cluster) + "/aliases"
+	key := records.PeerKey(c.Cluster) + "/aliases"
 	switch now := state.Announced; {
 	case now == nil || state.Restored: // the record may be newer
 	case record.Settled(*now, p.cfg.Claims.Self()) && !state.Overlaps:
@@ -114,7 +115,7 @@ func (p *Peers) findAliasConflicts(channels []*Channel) (problems []string) {
 	}
 	for _, c := range channels {
 		for _, a := range c.Peer().Aliases {
-			if i := slices.IndexFunc(networks, func(n peering.Network) bool {
+			if i := slices.IndexFunc(networks, func(n addressplan.Network) bool {
 				return n.Range.Overlaps(a.Local)
 			}); i >= 0 {
 				problems = append(problems, fmt.Sprintf("%s, the alias of %s's %s, hides addresses "+

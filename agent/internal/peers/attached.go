@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/records"
 )
 
 // attachedInterval is how long a peer's routes may hide a joined host's new network.
@@ -48,7 +48,7 @@ func (p *Peers) findGroupConflicts() (problems []string) {
 	return problems
 }
 
-func awaitsAlias(peer peering.Peer, networks []netip.Prefix) (problems []string) {
+func awaitsAlias(peer records.Peer, networks []netip.Prefix) (problems []string) {
 	if peer.Cluster.ByAddress() {
 		return nil // Its pods' CIDRs are not routed.
 	}

@@ -11,7 +11,7 @@ import (
 	"sync"
 	"time"
 
-	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/records"
 	"causeway/identity/pki"
 	"causeway/internal/wait"
 	"causeway/observe/api"
@@ -225,7 +225,7 @@ func (c *Certs) Problems() (all []string) {
 const certReplaceGrace = 5 * time.Second
 
 // revocationProblem reports that a revoked node still has access to a peer.
-func revocationProblem(p peering.Peer, now time.Time) string {
+func revocationProblem(p records.Peer, now time.Time) string {
 	if p.Exposed.IsZero() || now.Sub(p.Exposed) < certReplaceGrace {
 		return ""
 	}

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"causeway/clustermesh"
-	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/records"
 	"causeway/identity"
 	"causeway/kvstore"
 	"causeway/observe/api"
@@ -41,17 +41,17 @@ type Channel struct {
 	lastAliasCIDRs []netip.Prefix
 
 	mu     sync.Mutex
-	record peering.Peer
+	record records.Peer
 }
 
 // Peer returns the current peer record.
-func (c *Channel) Peer() peering.Peer {
+func (c *Channel) Peer() records.Peer {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.record
 }
 
-func (c *Channel) setPeer(p peering.Peer) {
+func (c *Channel) setPeer(p records.Peer) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.record = p
@@ -66,7 +66,7 @@ type Channels struct {
 	peers map[string]*Channel
 	// left holds the records of peers that have disconnected this cluster. They
 	// are not watched.
-	left map[string]peering.Peer
+	left map[string]records.Peer
 	// known is true once the records have been read from etcd or disk, so that
 	// a cluster missing from peers is certainly not a peer.
 	known bool
@@ -83,7 +83,7 @@ type Channels struct {
 // NewChannels returns a set that contains only the local cluster's channel.
 func NewChannels(own *Channel) *Channels {
 	c := &Channels{
-		own: own, peers: map[string]*Channel{}, left: map[string]peering.Peer{}, synced: map[identity.ClusterID]bool{},
+		own: own, peers: map[string]*Channel{}, left: map[string]records.Peer{}, synced: map[identity.ClusterID]bool{},
 		restored: map[identity.ClusterID]bool{}, applied: map[identity.ClusterID]bool{},
 	}
 	c.indexStores()
@@ -278,7 +278,7 @@ func (c *Channels) StoreAt(ip netip.Addr) (cluster string, ok bool) {
 }
 
 // setLeft records the peers that have left, and that the records are known.
-func (c *Channels) setLeft(left map[string]peering.Peer) {
+func (c *Channels) setLeft(left map[string]records.Peer) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.left = left

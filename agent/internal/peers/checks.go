@@ -7,7 +7,8 @@ import (
 	"slices"
 	"time"
 
-	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/peercheck"
+	"causeway/clustermesh/peering/records"
 	"causeway/identity"
 	"causeway/internal/wait"
 	"causeway/internal/wait/rtt"
@@ -52,7 +53,7 @@ type checkResult struct {
 // Verify runs all connectivity checks from this node to a peer and reports each
 // as it completes. If wait is set, it retries until all pass or ctx is done. The
 // error names the first failed check.
-func (p *Peers) Verify(ctx context.Context, peer peering.Peer, wait bool, report func(peering.Check)) error {
+func (p *Peers) Verify(ctx context.Context, peer records.Peer, wait bool, report func(peercheck.Check)) error {
 	failed := map[string]bool{}
 	var first error
 	checks := withNodesCheck(linkChecks(p.cfg, peer, wait), p.cfg, peer.Name(), wait)
@@ -60,7 +61,7 @@ func (p *Peers) Verify(ctx context.Context, peer peering.Peer, wait bool, report
 		checks = changeChecks(p.cfg, peer)
 	}
 	for _, c := range checks {
-		check := peering.Check{Name: c.name, From: p.cfg.Self.Cluster, To: peer.Name(), Outcome: peering.Skipped}
+		check := peercheck.Check{Name: c.name, From: p.cfg.Self.Cluster, To: peer.Name(), Outcome: peercheck.Skipped}
 		if i := slices.IndexFunc(c.needs, func(n string) bool { return failed[n] }); i >= 0 {
 			check.Detail = "skipped because an earlier check failed: " + c.needs[i]
 			failed[c.name] = true
@@ -74,8 +75,8 @@ func (p *Peers) Verify(ctx context.Context, peer peering.Peer, wait bool, report
 		check.Detail = t.detail
 		switch {
 		case t.err != nil:
-			check.Outcome, check.Detail, check.Cause = peering.Failed, t.err.Error(), t.cause
-			check.Code = peering.CheckCode(t.err)
+			check.Outcome, check.Detail, check.Cause = peercheck.Failed, t.err.Error(), t.cause
+			check.Code = peercheck.CodeOf(t.err)
 			failed[c.name] = true
 			if first == nil {
 				first = fmt.Errorf("%s from %s to %s%s: %w", c.name, check.From, check.To,
@@ -85,7 +86,7 @@ func (p *Peers) Verify(ctx context.Context, peer peering.Peer, wait bool, report
 				}
 			}
 		case !t.skipped:
-			check.Outcome = peering.OK
+			check.Outcome = peercheck.OK
 		}
 		report(check)
 	}
@@ -124,20 +125,20 @@ func runCheck(ctx context.Context, c linkCheck, retry bool, measured func() time
 var errOutOfTime = errors.New("timed out before the check finished")
 
 // linkChecks lists the checks in dependency order.
-func linkChecks(cfg Config, peer peering.Peer, wait bool) []linkCheck {
+func linkChecks(cfg Config, peer records.Peer, wait bool) []linkCheck {
 	l := &linkProbe{cfg: cfg, peer: peer}
-	tunnel := linkCheck{name: peering.CheckTunnel, try: l.tunnel}
+	tunnel := linkCheck{name: peercheck.CheckTunnel, try: l.tunnel}
 	if peer.Path.Indirect() || cfg.Ports.Mode.Covers(false) || peer.Cluster.EncryptionMode().Covers(false) {
-		tunnel = linkCheck{name: peering.CheckWireGuard, try: l.wireGuard}
+		tunnel = linkCheck{name: peercheck.CheckWireGuard, try: l.wireGuard}
 	}
-	first := linkCheck{name: peering.CheckName, try: l.resolveNames}
+	first := linkCheck{name: peercheck.CheckName, try: l.resolveNames}
 	var link []string
 	if peer.ByTransit() {
-		first = linkCheck{name: peering.CheckTransit, try: l.awaitTransit(wait), retryTimeout: transitLinkTimeout}
+		first = linkCheck{name: peercheck.CheckTransit, try: l.awaitTransit(wait), retryTimeout: transitLinkTimeout}
 		link = []string{first.name}
 	}
 	data := []linkCheck{
-		{name: peering.CheckGossipTCP, try: l.gossipTCP}, {name: peering.CheckGossipUDP, try: l.gossipUDP}, tunnel,
+		{name: peercheck.CheckGossipTCP, try: l.gossipTCP}, {name: peercheck.CheckGossipUDP, try: l.gossipUDP}, tunnel,
 	}
 	if peer.Path.Indirect() {
 		// WireGuard may have to start first, and then carries gossip too.
@@ -145,19 +146,19 @@ func linkChecks(cfg Config, peer peering.Peer, wait bool) []linkCheck {
 		tunnel.retryTimeout = 2 * checkRetryTimeout
 		data = []linkCheck{
 			tunnel,
-			{name: peering.CheckGossipTCP, try: l.inTunnel(l.gossipTCP), needs: []string{tunnel.name}},
-			{name: peering.CheckGossipUDP, try: l.inTunnel(l.gossipUDP), needs: []string{tunnel.name}},
+			{name: peercheck.CheckGossipTCP, try: l.inTunnel(l.gossipTCP), needs: []string{tunnel.name}},
+			{name: peercheck.CheckGossipUDP, try: l.inTunnel(l.gossipUDP), needs: []string{tunnel.name}},
 		}
 	}
 	return slices.Concat([]linkCheck{
 		first,
-		{name: peering.CheckTCP, try: l.tcp, needs: []string{first.name}},
-		{name: peering.CheckTLS, try: l.tls, needs: []string{peering.CheckTCP}},
-		{name: peering.CheckStore, try: l.store, needs: []string{peering.CheckTLS}},
-		{name: peering.CheckAPI, try: l.api, needs: link},
-		{name: peering.CheckClock, try: l.clock, needs: []string{peering.CheckAPI}},
+		{name: peercheck.CheckTCP, try: l.tcp, needs: []string{first.name}},
+		{name: peercheck.CheckTLS, try: l.tls, needs: []string{peercheck.CheckTCP}},
+		{name: peercheck.CheckStore, try: l.store, needs: []string{peercheck.CheckTLS}},
+		{name: peercheck.CheckAPI, try: l.api, needs: link},
+		{name: peercheck.CheckClock, try: l.clock, needs: []string{peercheck.CheckAPI}},
 	}, data, []linkCheck{
-		{name: peering.CheckPods, try: l.pods, needs: []string{tunnel.name}},
-		{name: peering.CheckMTU, try: l.mtu, needs: []string{peering.CheckPods}},
+		{name: peercheck.CheckPods, try: l.pods, needs: []string{tunnel.name}},
+		{name: peercheck.CheckMTU, try: l.mtu, needs: []string{peercheck.CheckPods}},
 	})
 }

@@ -5,7 +5,8 @@ import (
 	"testing"
 
 	"causeway/agent/internal/tunnels"
-	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/peercheck"
+	"causeway/clustermesh/peering/records"
 	"causeway/identity"
 )
 
@@ -13,11 +14,11 @@ import (
 // not on the underlay.
 func TestTunnelCheckIsOfWhatIsOnTheUnderlay(t *testing.T) {
 	for mode, want := range map[identity.Encryption]string{
-		identity.EncryptOff: peering.CheckTunnel, identity.EncryptAll: peering.CheckWireGuard,
-		identity.EncryptInterCluster: peering.CheckWireGuard,
+		identity.EncryptOff: peercheck.CheckTunnel, identity.EncryptAll: peercheck.CheckWireGuard,
+		identity.EncryptInterCluster: peercheck.CheckWireGuard,
 	} {
 		var names []string
-		for _, c := range linkChecks(Config{Ports: &tunnels.Ports{Mode: mode}}, peering.Peer{}, false) {
+		for _, c := range linkChecks(Config{Ports: &tunnels.Ports{Mode: mode}}, records.Peer{}, false) {
 			names = append(names, c.name)
 			for _, need := range c.needs {
 				if !slices.Contains(names, need) {
@@ -25,8 +26,8 @@ func TestTunnelCheckIsOfWhatIsOnTheUnderlay(t *testing.T) {
 				}
 			}
 		}
-		wireGuard := slices.Contains(names, peering.CheckWireGuard)
-		if !slices.Contains(names, want) || wireGuard == slices.Contains(names, peering.CheckTunnel) {
+		wireGuard := slices.Contains(names, peercheck.CheckWireGuard)
+		if !slices.Contains(names, want) || wireGuard == slices.Contains(names, peercheck.CheckTunnel) {
 			t.Errorf("%s: the checks are %v", mode, names)
 		}
 	}

@@ -12,6 +12,10 @@ import (
 	"causeway/clustermesh"
 	"causeway/clustermesh/gossip"
 	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/addressplan"
+	"causeway/clustermesh/peering/internal/peernet"
+	"causeway/clustermesh/peering/peercheck"
+	"causeway/clustermesh/peering/records"
 	"causeway/clustermesh/table"
 	"causeway/identity"
 	"causeway/identity/pki"
@@ -46,7 +50,7 @@ type Config struct {
 	// DialProxy connects to a node that forwards peers' etcds, at host:port.
 	DialProxy func(ctx context.Context, node, address string) (net.Conn, error)
 	// Dial, if not nil, opens the connections that probe a peer's TCP ports.
-	Dial peering.DialFunc
+	Dial peernet.DialFunc
 	// OpenStore, if not nil, replaces the etcd client of a channel.
 	OpenStore func(*Channel) kvstore.Store
 	// Follow returns a Follower that syncs a channel into the tables.
@@ -58,7 +62,7 @@ type Config struct {
 	// Aliased is called with the IDs of the peers whose pods have alias IPs.
 	Aliased func(ids []int)
 	// Networks returns the non-mesh networks that this node sees in use.
-	Networks func() ([]peering.Network, error)
+	Networks func() ([]addressplan.Network, error)
 	// Attached, if not nil, returns the networks of a joined host, which no peer may hide.
 	Attached func() ([]netip.Prefix, error)
 	// Interfaces may be nil. SubnetsChanged is called when Claims has other subnets.
@@ -68,7 +72,7 @@ type Config struct {
 	// respond. It may be nil.
 	CheckNodes func(ctx context.Context, cluster string) (detail, cause string)
 	// StoreDialer returns the dialer for a peer's etcd. Nil dials directly.
-	StoreDialer func(peering.Peer) peering.DialFunc
+	StoreDialer func(records.Peer) peernet.DialFunc
 	// TransitStatus describes the link to a transit peer, and OwnTransit returns
 	// this cluster's transit addresses. Both are called only for transit peers.
 	TransitStatus func(cluster string) transit.PeerStatus
@@ -80,7 +84,7 @@ type Config struct {
 
 	// WatchAccess is [peering.Decisions.WatchAccess]. If it is nil, the records apply as
 	// they are stored.
-	WatchAccess func(ctx context.Context, saved []byte, save func([]byte), applied ...peering.Peer) <-chan peering.Peers
+	WatchAccess func(ctx context.Context, saved []byte, save func([]byte), applied ...records.Peer) <-chan records.Peers
 	// SetScopes, if not nil, is [gossip.Gossip.SetScopes].
 	SetScopes func(exports map[string]scope.Namespaces)
 
@@ -108,12 +112,12 @@ type Gossip interface {
 
 // Peering provides the inter-cluster API and the peer records.
 type Peering interface {
-	Ask(ctx context.Context, peer peering.Peer) (peering.Report, error)
-	AskChecks(ctx context.Context, peer peering.Peer, report func(peering.Check)) error
+	Ask(ctx context.Context, peer records.Peer) (peering.Report, error)
+	AskChecks(ctx context.Context, peer records.Peer, report func(peercheck.Check)) error
 	Renew(ctx context.Context, cluster string) error
 	Relocate(ctx context.Context, name string) error
-	Restore(ctx context.Context, lost []peering.Peer) error
-	Settle(ctx context.Context, known peering.Peer, now identity.ClusterInfo) error
+	Restore(ctx context.Context, lost []records.Peer) error
+	Settle(ctx context.Context, known records.Peer, now identity.ClusterInfo) error
 	Authority(ctx context.Context) (*pki.Authority, error)
 	ServingCert() *x509.Certificate
 }

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/internal/peernet"
 	"causeway/kvstore"
 	"causeway/kvstore/etcd"
 )
@@ -15,7 +15,7 @@ import (
 // connTracker tracks the TCP connections to a peer's etcd. Closing them makes the
 // client reconnect with the current certificate, and resume its watches.
 type connTracker struct {
-	dialer peering.DialFunc
+	dialer peernet.DialFunc
 	open   sync.Map
 }
 

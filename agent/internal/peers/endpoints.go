@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/records"
 )
 
 const (
@@ -40,7 +40,7 @@ func (p *Peers) trackEndpoints(ctx context.Context, c *Channel) {
 			backoff = relocateMinBackoff
 		}
 		var own []string
-		if c.Peer().Transit != nil && c.Peer().State == peering.Connected {
+		if c.Peer().Transit != nil && c.Peer().State == records.Connected {
 			// The peer must learn a new address while the old one still works.
 			own = p.cfg.OwnTransit()
 			if !slices.Equal(own, announced) {

@@ -7,7 +7,8 @@ import (
 	"slices"
 	"time"
 
-	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/peercheck"
+	"causeway/clustermesh/peering/records"
 	"causeway/clustermesh/table"
 	"causeway/tunnel/transit"
 )
@@ -17,7 +18,7 @@ import (
 
 // nextExpiry returns a channel that fires when the first running change expires, or
 // nil if there is none.
-func nextExpiry(records []peering.Peer, now time.Time) <-chan time.Time {
+func nextExpiry(records []records.Peer, now time.Time) <-chan time.Time {
 	var waits []time.Duration
 	for _, r := range records {
 		if r.Change != nil && !r.Change.Expired(now) {
@@ -31,7 +32,7 @@ func nextExpiry(records []peering.Peer, now time.Time) <-chan time.Time {
 }
 
 // movePath applies a new path to a channel, whose rows and watch stay.
-func (p *Peers) movePath(c *Channel, old, now peering.Peer) {
+func (p *Peers) movePath(c *Channel, old, now records.Peer) {
 	if old.Choice() == now.Choice() {
 		return
 	}
@@ -46,7 +47,7 @@ func (p *Peers) movePath(c *Channel, old, now peering.Peer) {
 }
 
 // changeWarning describes an interrupted change, or returns "".
-func changeWarning(record peering.Peer, now time.Time) string {
+func changeWarning(record records.Peer, now time.Time) string {
 	if !record.Change.Expired(now) {
 		return ""
 	}
@@ -56,23 +57,23 @@ func changeWarning(record peering.Peer, now time.Time) string {
 
 // changeChecks lists the checks of a path change. Those that need no traffic on the new
 // path run before the trial, which a broken path stalls. The first failure ends them.
-func changeChecks(cfg Config, peer peering.Peer) []linkCheck {
+func changeChecks(cfg Config, peer records.Peer) []linkCheck {
 	l := &linkProbe{cfg: cfg, peer: peer.Target()}
-	checks := []linkCheck{{name: peering.CheckPath, try: l.pathApplied}}
+	checks := []linkCheck{{name: peercheck.CheckPath, try: l.pathApplied}}
 	names := []string{
-		peering.CheckTunnel, peering.CheckWireGuard, peering.CheckPods, peering.CheckGossipTCP, peering.CheckGossipUDP,
+		peercheck.CheckTunnel, peercheck.CheckWireGuard, peercheck.CheckPods, peercheck.CheckGossipTCP, peercheck.CheckGossipUDP,
 	}
 	if peer.Change.Preparing() {
 		checks[0].try = l.pathPossible
-		names = []string{peering.CheckName, peering.CheckTransit, peering.CheckTCP, peering.CheckTLS, peering.CheckAPI}
+		names = []string{peercheck.CheckName, peercheck.CheckTransit, peercheck.CheckTCP, peercheck.CheckTLS, peercheck.CheckAPI}
 	}
 	all := linkChecks(cfg, l.peer, true)
 	for _, name := range names {
 		if i := slices.IndexFunc(all, func(c linkCheck) bool { return c.name == name }); i >= 0 {
 			checks = append(checks, all[i])
 		}
-		if name == peering.CheckTransit && l.peer.Choice() == peering.ChooseTransitUDP {
-			checks = append(checks, linkCheck{name: peering.CheckTransitUDP, try: l.transitUDP})
+		if name == peercheck.CheckTransit && l.peer.Choice() == records.ChooseTransitUDP {
+			checks = append(checks, linkCheck{name: peercheck.CheckTransitUDP, try: l.transitUDP})
 		}
 	}
 	if !peer.Change.Preparing() {
@@ -119,7 +120,7 @@ func (l *linkProbe) pathPossible(context.Context) checkResult {
 // cannot pass on the old one.
 func (l *linkProbe) pathApplied(context.Context) checkResult {
 	c := l.changedChannel()
-	if c == nil || c.Peer().Change.Phase != peering.PhaseCommitted {
+	if c == nil || c.Peer().Change.Phase != records.PhaseCommitted {
 		return checkResult{err: errChangeUnknown, cause: causeChangeUnknown}
 	}
 	tunnels := l.cfg.Tables.Tunnels

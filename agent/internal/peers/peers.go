@@ -25,7 +25,7 @@ import (
 
 	"causeway/agent/internal/statefile"
 	"causeway/clustermesh"
-	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/records"
 	"causeway/clustermesh/table"
 )
 
@@ -48,7 +48,7 @@ type Peers struct {
 
 	// records are the last that were applied. expiry fires when a path change in
 	// them expires. Both belong to Restore, and then to watchRecords.
-	records peering.Peers
+	records records.Peers
 	expiry  <-chan time.Time
 	// unwatched has the peers whose records could not be applied, and again fires
 	// when they are to be retried.
@@ -80,7 +80,7 @@ const (
 // Restore starts watching the peers persisted on disk.
 func (p *Peers) Restore() error {
 	stored, err := loadRecords(p.cfg.Dir, p.cfg.Log)
-	outdated := func(record peering.Peer) bool { return statefile.Outdated(p.cfg.file(record.Name(), peerRecordFile)) }
+	outdated := func(record records.Peer) bool { return statefile.Outdated(p.cfg.file(record.Name(), peerRecordFile)) }
 	if statefile.Outdated(p.cfg.file(intentDir, intentFile)) || slices.ContainsFunc(stored, outdated) {
 		// Until the records are known, the kernel keeps the previous agent's peers and scopes.
 		p.cfg.Log.Warn("the saved peers may have missed a scope or a disconnect, so they wait for etcd")
@@ -89,7 +89,7 @@ func (p *Peers) Restore() error {
 	}
 
 	if stored != nil {
-		p.apply(peering.Peers{List: stored})
+		p.apply(records.Peers{List: stored})
 	}
 	return err
 }
@@ -103,7 +103,7 @@ func (p *Peers) Waiting() []string {
 }
 
 // loadRecords returns the records saved on disk, or nil if none were ever saved.
-func loadRecords(dir string, log *slog.Logger) ([]peering.Peer, error) {
+func loadRecords(dir string, log *slog.Logger) ([]records.Peer, error) {
 	dirs, err := os.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
@@ -111,11 +111,11 @@ func loadRecords(dir string, log *slog.Logger) ([]peering.Peer, error) {
 	if err != nil {
 		return nil, fmt.Errorf("peers: %w", err)
 	}
-	stored := []peering.Peer{}
+	stored := []records.Peer{}
 	for _, d := range dirs {
 		// A directory without a record is partly written or removed.
 		_, _ = statefile.Load("peers/CLUSTER/record.json", filepath.Join(dir, d.Name(), peerRecordFile), log, func(data []byte) error {
-			record, err := peering.DecodePeer(peering.PeerKey(d.Name()), data)
+			record, err := records.DecodePeer(records.PeerKey(d.Name()), data)
 			if err == nil {
 				stored = append(stored, record)
 			}
@@ -141,9 +141,9 @@ func (p *Peers) Run(ctx context.Context) error {
 // and has a name that no cluster can have.
 const intentDir, intentFile = "_intent", "intent.json"
 
-func (p *Peers) watchAccess(ctx context.Context) <-chan peering.Peers {
+func (p *Peers) watchAccess(ctx context.Context) <-chan records.Peers {
 	if p.cfg.WatchAccess == nil {
-		return peering.WatchPeers(ctx, p.cfg.Channels.own.Store)
+		return records.WatchPeers(ctx, p.cfg.Channels.own.Store)
 	}
 	file := p.cfg.file(intentDir, intentFile)
 	var saved json.RawMessage
@@ -200,10 +200,10 @@ func (p *Peers) reportDamaged(before, now map[string]error) {
 }
 
 // apply updates the channels to match the records.
-func (p *Peers) apply(stored peering.Peers) {
+func (p *Peers) apply(stored records.Peers) {
 	for _, old := range p.records.List {
-		key := peering.PeerKey(old.Name())
-		if stored.Damaged[key] == nil && !slices.ContainsFunc(stored.List, func(now peering.Peer) bool {
+		key := records.PeerKey(old.Name())
+		if stored.Damaged[key] == nil && !slices.ContainsFunc(stored.List, func(now records.Peer) bool {
 			return now.Name() == old.Name()
 		}) {
 			p.cfg.Refusals.Clear(p.cfg.Self.Cluster, key)
@@ -212,13 +212,13 @@ func (p *Peers) apply(stored peering.Peers) {
 	p.protectAttached()
 	p.records, p.expiry = stored, nextExpiry(stored.List, time.Now())
 	p.announceScopes(stored.List)
-	wanted := map[string]peering.Peer{}
-	left := map[string]peering.Peer{}
+	wanted := map[string]records.Peer{}
+	left := map[string]records.Peer{}
 	for _, record := range stored.List {
-		if key := peering.PeerKey(record.Name()); stored.Damaged[key] == nil {
+		if key := records.PeerKey(record.Name()); stored.Damaged[key] == nil {
 			p.cfg.Refusals.Clear(p.cfg.Self.Cluster, key)
 		}
-		if record.State == peering.Left {
+		if record.State == records.Left {
 			left[record.Name()] = record
 		} else {
 			wanted[record.Name()] = p.withTrustedAliases(record)
@@ -246,17 +246,17 @@ func (p *Peers) apply(stored peering.Peers) {
 const applyRetryDelay = 5 * time.Second
 
 // ensureChannels reports each peer that cannot be watched, until it can or is gone.
-func (p *Peers) ensureChannels(wanted map[string]peering.Peer) {
+func (p *Peers) ensureChannels(wanted map[string]records.Peer) {
 	var failed []string
 	for name, record := range wanted {
 		if err := p.ensureChannel(record); err != nil {
-			p.cfg.Refusals.Add(name, peering.PeerKey(name), fmt.Errorf("cannot watch the peer: %w", err))
+			p.cfg.Refusals.Add(name, records.PeerKey(name), fmt.Errorf("cannot watch the peer: %w", err))
 			failed = append(failed, name)
 		}
 	}
 	for _, name := range p.unwatched {
 		if !slices.Contains(failed, name) {
-			p.cfg.Refusals.Clear(name, peering.PeerKey(name))
+			p.cfg.Refusals.Clear(name, records.PeerKey(name))
 		}
 	}
 	p.unwatched = failed
@@ -268,13 +268,13 @@ func (p *Peers) ensureChannels(wanted map[string]peering.Peer) {
 
 // storeChanged reports whether a peer was reconnected, or has changed its path while
 // it was joining.
-func storeChanged(old, now peering.Peer) bool {
+func storeChanged(old, now records.Peer) bool {
 	return old.Authority != now.Authority || old.Connection() != now.Connection() || old.IDAlias != now.IDAlias ||
-		(old.Path != now.Path && old.State == peering.Joining)
+		(old.Path != now.Path && old.State == records.Joining)
 }
 
 // ensureChannel starts watching a peer, or applies the changes in its record.
-func (p *Peers) ensureChannel(record peering.Peer) error {
+func (p *Peers) ensureChannel(record records.Peer) error {
 	if err := p.applyScope(record); err != nil {
 		return err
 	}
@@ -339,7 +339,7 @@ func (p *Peers) ensureChannel(record peering.Peer) error {
 
 // applyScope changes the scope of a watched peer. It precedes the other changes,
 // so that a full disk cannot keep a scope from narrowing.
-func (p *Peers) applyScope(record peering.Peer) error {
+func (p *Peers) applyScope(record records.Peer) error {
 	c := p.cfg.Channels.Get(record.Name())
 	if c == nil || c.Local {
 		return nil
@@ -360,11 +360,11 @@ func (p *Peers) applyScope(record peering.Peer) error {
 const bytesPerEntry = 2048
 
 // putRow writes a peer's row. It must precede all other rows of that peer.
-func (p *Peers) putRow(record peering.Peer) error {
+func (p *Peers) putRow(record records.Peer) error {
 	txn := p.cfg.Tables.DB.WriteTxn(p.cfg.Tables.Peers)
 	defer txn.Abort()
 	row := table.Peer{
-		Name: record.Name(), ID: record.Cluster.ID, Joining: record.State == peering.Joining, Aliases: record.Aliases,
+		Name: record.Name(), ID: record.Cluster.ID, Joining: record.State == records.Joining, Aliases: record.Aliases,
 		Path: record.Path, Scope: record.Scope, Labels: record.Labels, RealIPs: record.RealIPs,
 		Limits06: record.Limits06(),
 	}
@@ -412,7 +412,7 @@ func (c *Config) file(cluster, name string) string { return filepath.Join(c.Dir,
 
 // writeFiles saves a record and its credentials, readable only by root. The
 // returned function gives a file's path.
-func (p *Peers) writeFiles(record peering.Peer) (path func(file string) string, err error) {
+func (p *Peers) writeFiles(record records.Peer) (path func(file string) string, err error) {
 	path = func(file string) string { return p.cfg.file(record.Name(), file) }
 	// On a full disk, the saved certificate serves until a renewed one is written.
 	write := statefile.Write
@@ -424,7 +424,7 @@ func (p *Peers) writeFiles(record peering.Peer) (path func(file string) string, 
 	// Write the record last, so that its presence implies the other files.
 	for _, f := range []struct{ name, text string }{
 		{peerCAFile, record.Authority}, {peerKeyFile, record.Key}, {peerCertFile, record.Cert},
-		{peerRecordFile, string(peering.EncodePeer(record))},
+		{peerRecordFile, string(records.EncodePeer(record))},
 	} {
 		if old, err := os.ReadFile(path(f.name)); err == nil && string(old) == f.text && !statefile.Outdated(path(f.name)) {
 			continue
@@ -437,7 +437,7 @@ func (p *Peers) writeFiles(record peering.Peer) (path func(file string) string, 
 }
 
 // hasCredentials reports whether the saved files have the record's CA and etcd user.
-func hasCredentials(path func(file string) string, record peering.Peer) bool {
+func hasCredentials(path func(file string) string, record records.Peer) bool {
 	if ca, err := os.ReadFile(path(peerCAFile)); err != nil || string(ca) != record.Authority {
 		return false
 	}
@@ -446,7 +446,7 @@ func hasCredentials(path func(file string) string, record peering.Peer) bool {
 }
 
 // removeFiles deletes the files of clusters that are no longer peers.
-func (p *Peers) removeFiles(keep map[string]peering.Peer) {
+func (p *Peers) removeFiles(keep map[string]records.Peer) {
 	dirs, err := os.ReadDir(p.cfg.Dir)
 	if err != nil {
 		return // nothing was saved

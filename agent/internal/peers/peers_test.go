@@ -17,7 +17,7 @@ import (
 
 	"causeway/clustermesh"
 	"causeway/clustermesh/gossip"
-	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/records"
 	"causeway/clustermesh/table"
 	"causeway/clustermesh/table/tabletest"
 	"causeway/identity"
@@ -72,7 +72,7 @@ func unresponsiveStore(t *testing.T) string {
 	return l.Addr().String()
 }
 
-func peerRecord(t *testing.T, store string) peering.Peer {
+func peerRecord(t *testing.T, store string) records.Peer {
 	now := time.Now()
 	authority, err := pki.NewAuthority("west", now)
 	if err != nil {
@@ -82,12 +82,12 @@ func peerRecord(t *testing.T, store string) peering.Peer {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return peering.Peer{
+	return records.Peer{
 		Cluster: identity.ClusterInfo{
 			Name: "west", ID: 2, PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.2.0.0/16")},
 			ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("100.64.128.0/18")}, Version: "1",
 		},
-		State: peering.Connected, Since: now, StoreEndpoints: []string{"https://" + store}, Endpoints: []string{store},
+		State: records.Connected, Since: now, StoreEndpoints: []string{"https://" + store}, Endpoints: []string{store},
 		Authority: string(authority.CertPEM()), Cert: string(pair.Cert), Key: string(pair.Key),
 		User: pki.PeerUser("west"), UserExpires: now.Add(time.Hour),
 	}
@@ -128,8 +128,8 @@ func TestPeersAreFollowedAsTheRecordsHaveThem(t *testing.T) {
 
 	ctx, stop := context.WithCancel(t.Context())
 	_, agent, done := start(ctx)
-	if err := own.Put(ctx, peering.PeerKey("west"),
-		peering.EncodePeer(peerRecord(t, unresponsiveStore(t)))); err != nil {
+	if err := own.Put(ctx, records.PeerKey("west"),
+		records.EncodePeer(peerRecord(t, unresponsiveStore(t)))); err != nil {
 		t.Fatal(err)
 	}
 	tabletest.Until(t, tables, tables.Peers, "west is a peer", func(txn statedb.ReadTxn) bool {
@@ -155,7 +155,7 @@ func TestPeersAreFollowedAsTheRecordsHaveThem(t *testing.T) {
 		t.Errorf("it follows %q", status)
 	}
 	own.Reconnect()
-	if err := own.Delete(ctx, peering.PeerKey("west")); err != nil {
+	if err := own.Delete(ctx, records.PeerKey("west")); err != nil {
 		t.Fatal(err)
 	}
 	tabletest.Until(t, tables, tables.Peers, "nobody is a peer", func(txn statedb.ReadTxn) bool {
@@ -184,11 +184,11 @@ func TestProblemOfAPeerThatCannotBeWatchedEnds(t *testing.T) {
 		Channels: NewChannels(&Channel{Cluster: "east", ID: 1, Local: true, Store: own}), Refusals: refusals,
 		Dir: blocked, Changed: func() {}, Aliased: func([]int) {}, Gossip: agent, Log: slog.New(slog.DiscardHandler),
 	})
-	p.apply(peering.Peers{List: []peering.Peer{peerRecord(t, "127.0.0.1:1")}})
+	p.apply(records.Peers{List: []records.Peer{peerRecord(t, "127.0.0.1:1")}})
 	if len(refusals.List()) != 1 || p.again == nil {
 		t.Errorf("problems %v; retried: %t", refusals.List(), p.again != nil)
 	}
-	p.apply(peering.Peers{})
+	p.apply(records.Peers{})
 	if len(refusals.List()) != 0 || p.again != nil {
 		t.Errorf("after the disconnect: problems %v; retried: %t", refusals.List(), p.again != nil)
 	}

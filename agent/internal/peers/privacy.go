@@ -1,18 +1,18 @@
 package peers
 
 import (
-	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/records"
 	"causeway/internal/scope"
 )
 
 // announceScopes tells gossip the peers' export scopes.
-func (p *Peers) announceScopes(stored []peering.Peer) {
+func (p *Peers) announceScopes(stored []records.Peer) {
 	if p.cfg.SetScopes == nil {
 		return
 	}
 	exports := map[string]scope.Namespaces{}
 	for _, record := range stored {
-		if record.State != peering.Left {
+		if record.State != records.Left {
 			exports[record.Name()] = record.Scope.Export
 		}
 	}

@@ -14,7 +14,8 @@ import (
 	"strings"
 	"time"
 
-	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/internal/peernet"
+	"causeway/clustermesh/peering/records"
 	"causeway/identity"
 	"causeway/identity/pki"
 	"causeway/internal/endpointcheck"
@@ -26,7 +27,7 @@ import (
 // linkProbe runs the checks for one peer.
 type linkProbe struct {
 	cfg  Config
-	peer peering.Peer
+	peer records.Peer
 	// The api check measures the peer's clock offset, which may be larger by up to
 	// clockError.
 	clockOffset, clockError time.Duration
@@ -104,7 +105,7 @@ func (l *linkProbe) dialTCP(ctx context.Context, address string) checkResult {
 	return dialTCP(ctx, l.cfg.dial, address, l.packetTimeout(checkTimeout))
 }
 
-func dialTCP(ctx context.Context, dial peering.DialFunc, address string, timeout time.Duration) checkResult {
+func dialTCP(ctx context.Context, dial peernet.DialFunc, address string, timeout time.Duration) checkResult {
 	return resultOf(address+"/tcp", endpointcheck.Connect(ctx, timeout, func(ctx context.Context) (string, error) {
 		conn, err := dial(ctx, address)
 		if err == nil {
@@ -220,10 +221,10 @@ func (l *linkProbe) api(ctx context.Context) checkResult {
 	remote, err := l.cfg.Peering.Ask(asking, l.peer)
 	took := l.cfg.Now().Sub(start)
 	switch {
-	case errors.Is(err, peering.ErrLeft):
+	case errors.Is(err, records.ErrLeft):
 		t.err, t.cause = err, fmt.Sprintf(
 			"cluster %s has disconnected this cluster; remove it with: %s",
-			l.peer.Name(), peering.DisconnectCommand(l.peer.Name(), l.peer.Declared))
+			l.peer.Name(), records.DisconnectCommand(l.peer.Name(), l.peer.Declared))
 	case err != nil:
 		t.err, t.cause = err, l.apiCause(ctx, err)
 		if errors.Is(err, context.DeadlineExceeded) {
@@ -361,7 +362,7 @@ func (l *linkProbe) dropped(ctx context.Context, addresses []string) bool {
 	return dropped(ctx, l.cfg.dial, addresses, l.packetTimeout(checkTimeout))
 }
 
-func dropped(ctx context.Context, dial peering.DialFunc, addresses []string, timeout time.Duration) bool {
+func dropped(ctx context.Context, dial peernet.DialFunc, addresses []string, timeout time.Duration) bool {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	silent := make(chan bool, len(addresses))

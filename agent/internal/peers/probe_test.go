@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/records"
 	"causeway/identity"
 	"causeway/internal/dev/testenv/bubble"
 	"causeway/internal/endpointcheck"
@@ -22,7 +23,7 @@ type distantPeer struct {
 	err           error
 }
 
-func (d distantPeer) Ask(ctx context.Context, _ peering.Peer) (peering.Report, error) {
+func (d distantPeer) Ask(ctx context.Context, _ records.Peer) (peering.Report, error) {
 	if err := wait.SleepErr(ctx, d.latency); err != nil {
 		return peering.Report{}, err
 	}
@@ -32,7 +33,7 @@ func (d distantPeer) Ask(ctx context.Context, _ peering.Peer) (peering.Report, e
 func probeOf(peer distantPeer, rtt time.Duration, path identity.Path) *linkProbe {
 	return &linkProbe{
 		cfg:  Config{Peering: peer, Now: time.Now, RTT: func(string) time.Duration { return rtt }},
-		peer: peering.Peer{Path: path},
+		peer: records.Peer{Path: path},
 	}
 }
 

@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/peercheck"
 	"causeway/identity"
 )
 
@@ -30,7 +30,7 @@ func withNodesCheck(checks []linkCheck, cfg Config, peer string, connecting bool
 		}
 		return checkResult{detail: detail}
 	}
-	return append(checks, linkCheck{name: checkNodes, try: try, needs: []string{peering.CheckPods}})
+	return append(checks, linkCheck{name: checkNodes, try: try, needs: []string{peercheck.CheckPods}})
 }
 
 // maxNodeProbes limits the concurrent probes of everyNodeCheck.
@@ -77,13 +77,13 @@ func (l *linkProbe) everyNodeCheck() linkCheck {
 
 // blackout returns the verdict on a peer that responded on no port, or "". The first
 // failed check would blame its own port.
-func blackout(from string, checks []peering.Check) string {
-	timedOut := slices.IndexFunc(checks, func(c peering.Check) bool {
-		return c.Name == peering.CheckTCP && c.Outcome == peering.Failed && c.TimedOut()
+func blackout(from string, checks []peercheck.Check) string {
+	timedOut := slices.IndexFunc(checks, func(c peercheck.Check) bool {
+		return c.Name == peercheck.CheckTCP && c.Outcome == peercheck.Failed && c.TimedOut()
 	})
-	responded := slices.ContainsFunc(checks, func(c peering.Check) bool {
-		return c.From != c.To && c.Name != peering.CheckName &&
-			(c.Outcome == peering.OK || c.Refused())
+	responded := slices.ContainsFunc(checks, func(c peercheck.Check) bool {
+		return c.From != c.To && c.Name != peercheck.CheckName &&
+			(c.Outcome == peercheck.OK || c.Refused())
 	})
 	if timedOut < 0 || responded {
 		return ""

@@ -9,7 +9,8 @@ import (
 	"strings"
 	"time"
 
-	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/internal/peernet"
+	"causeway/clustermesh/peering/records"
 	"causeway/internal/wait/rtt"
 	"causeway/tunnel/transit"
 )
@@ -35,12 +36,12 @@ func (l *linkProbe) awaitTransit(wait bool) func(context.Context) checkResult {
 	}
 }
 
-func lacksUDP(peer peering.Peer, status transit.PeerStatus) bool {
-	return status.Transport == transit.TCP && peer.Hub() == "" && peer.Choice() != peering.ChooseTransitTCP
+func lacksUDP(peer records.Peer, status transit.PeerStatus) bool {
+	return status.Transport == transit.TCP && peer.Hub() == "" && peer.Choice() != records.ChooseTransitTCP
 }
 
 // transitResult describes the link to a peer. own lists this cluster's transit port.
-func transitResult(peer peering.Peer, own []string, status transit.PeerStatus) checkResult {
+func transitResult(peer records.Peer, own []string, status transit.PeerStatus) checkResult {
 	if peer.Hub() != "" {
 		return hubResult(peer.Hub(), status)
 	}
@@ -70,7 +71,7 @@ func transitResult(peer peering.Peer, own []string, status transit.PeerStatus) c
 	case direction == "":
 		t.cause = "neither cluster advertises a transit address: " +
 			"check the Service causeway-transit, or peering.transitEndpoints"
-	case peer.Choice() == peering.ChooseTransitUDP:
+	case peer.Choice() == records.ChooseTransitUDP:
 		t.cause = "the path is forced to UDP: allow TCP and UDP " + direction
 	default:
 		t.cause = "allow TCP, and if possible UDP, " + direction
@@ -99,7 +100,7 @@ func transportName(transport string) string {
 }
 
 // dialStore connects to the peer's etcd on the peer's path.
-func (cfg *Config) dialStore(peer peering.Peer) peering.DialFunc {
+func (cfg *Config) dialStore(peer records.Peer) peernet.DialFunc {
 	if cfg.StoreDialer == nil {
 		return dialDirect
 	}
@@ -131,7 +132,7 @@ func (l *linkProbe) storeStream(ctx context.Context, address string) checkResult
 }
 
 // streamCause explains why a stream to a transit peer's etcd did not open.
-func streamCause(peer peering.Peer, err error) string {
+func streamCause(peer records.Peer, err error) string {
 	switch {
 	case peer.Hub() == "":
 		return fmt.Sprintf("the transit nodes of %s cannot reach its etcd, "+
@@ -141,7 +142,7 @@ func streamCause(peer peering.Peer, err error) string {
 		// The response is not authenticated, so it cannot end the connection.
 		return fmt.Sprintf("according to the hub %s, cluster %s has disconnected this cluster or was rebuilt: "+
 			"if clustermesh peers there confirms that, run %s",
-			peer.Hub(), peer.Name(), peering.DisconnectCommand(peer.Name(), peer.Declared))
+			peer.Hub(), peer.Name(), records.DisconnectCommand(peer.Name(), peer.Declared))
 	}
 	return "" // The error names the transit node or the cluster that failed.
 }

@@ -5,13 +5,13 @@ import (
 	"strings"
 	"testing"
 
-	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/records"
 	"causeway/identity"
 	"causeway/tunnel/transit"
 )
 
 func TestCauseOfAStreamThroughAHub(t *testing.T) {
-	peer := peering.Peer{Cluster: identity.ClusterInfo{Name: "north"}, Transit: &peering.Transit{Hub: "east"}}
+	peer := records.Peer{Cluster: identity.ClusterInfo{Name: "north"}, Transit: &records.Transit{Hub: "east"}}
 	if cause := streamCause(peer, errors.New(transit.NoOffer)); !strings.Contains(cause, "disconnect north") {
 		t.Errorf("a peer without a record of this cluster has the cause %q", cause)
 	}

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/records"
 	"causeway/internal/wait"
 	"causeway/internal/wait/rtt"
 )
@@ -98,7 +99,7 @@ func (p *Peers) startQuery(c *Channel) (running chan struct{}, needed bool) {
 }
 
 // fetchReport queries a peer and probes its TCP ports.
-func (p *Peers) fetchReport(peer peering.Peer, r *report) {
+func (p *Peers) fetchReport(peer records.Peer, r *report) {
 	ctx, cancel := context.WithTimeout(p.ctx, rtt.Timeout(reportTimeout, p.cfg.rttTo(peer.Name()), rtt.Request))
 	defer cancel()
 	start := p.cfg.Now()
@@ -128,7 +129,7 @@ func (p *Peers) fetchReport(peer peering.Peer, r *report) {
 }
 
 // lastReport returns a peer's latest report.
-func (p *Peers) lastReport(peer peering.Peer) report {
+func (p *Peers) lastReport(peer records.Peer) report {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if r := p.reports[peer.Name()]; r != nil && r.user == peer.User {

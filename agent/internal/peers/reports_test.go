@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/records"
 	"causeway/identity"
 	"causeway/internal/dev/testenv/bubble"
 	"causeway/kvstore/etcd"
@@ -19,7 +20,7 @@ type delayedPeers struct {
 	latency map[string]time.Duration
 }
 
-func (d delayedPeers) Ask(ctx context.Context, peer peering.Peer) (peering.Report, error) {
+func (d delayedPeers) Ask(ctx context.Context, peer records.Peer) (peering.Report, error) {
 	return peering.Report{At: time.Now(), RTT: time.Millisecond}, d.Renew(ctx, peer.Name())
 }
 
@@ -41,7 +42,7 @@ func meshWithADeadPeer() Config {
 	latency := map[string]time.Duration{"dead": time.Hour, "far": 2 * reportWait, "near": time.Millisecond}
 	channels := NewChannels(&Channel{Cluster: "east", Local: true, Store: etcd.NewMemory()})
 	for name := range latency {
-		channels.peers[name] = &Channel{Cluster: name, record: peering.Peer{Cluster: identity.ClusterInfo{Name: name}}}
+		channels.peers[name] = &Channel{Cluster: name, record: records.Peer{Cluster: identity.ClusterInfo{Name: name}}}
 	}
 	return Config{
 		Channels: channels, Peering: delayedPeers{latency: latency}, Links: noNodes{}, Gossip: &fakeAgent{},

@@ -8,13 +8,13 @@ import (
 	"strings"
 
 	"causeway/clustermesh"
-	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/records"
 	"causeway/kvstore/etcd"
 )
 
 // sharedName names a peer's etcd to the nodes that forward it. It differs after a
 // reconnect, so that a node with an outdated record is not used as a proxy.
-func sharedName(record peering.Peer) string {
+func sharedName(record records.Peer) string {
 	sum := sha256.Sum256(fmt.Append(nil, record.Authority, record.Connection()))
 	return fmt.Sprintf("%s/%x", record.Name(), sum[:8])
 }

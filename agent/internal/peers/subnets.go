@@ -5,7 +5,7 @@ import (
 	"net/netip"
 	"slices"
 
-	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/records"
 )
 
 // A subnet or a VPN may arrive after a peer, on any node. That does not give the peer new
@@ -42,7 +42,7 @@ func (p *Peers) checkInterfaces(channels []*Channel) (problems []string) {
 	return problems
 }
 
-func (i Interfaces) conflictsWith(peer peering.Peer) []string {
+func (i Interfaces) conflictsWith(peer records.Peer) []string {
 	pods := peer.Aliases.LocalRanges(peer.Cluster.PodCIDRs)
 	reconnect := "disconnect and reconnect " + peer.Name() + ", for another alias"
 	problems := i.filters("peer "+peer.Name(), pods, reconnect)

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/records"
 	"causeway/identity"
 )
 
@@ -25,7 +25,7 @@ func TestConflictsOfInterfaces(t *testing.T) {
 		"Tailscale and an old alias": {tailscale, "100.104.0.0/16", "no replies from 100.104.0.0/16 of peer west"},
 		"Tailscale and a new alias":  {tailscale, "244.0.0.0/16", ""},
 	} {
-		west := peering.Peer{Cluster: identity.ClusterInfo{Name: "west", PodCIDRs: []netip.Prefix{pods}}}
+		west := records.Peer{Cluster: identity.ClusterInfo{Name: "west", PodCIDRs: []netip.Prefix{pods}}}
 		if tc.alias != "" {
 			west.Aliases = identity.Aliases{{Real: pods, Local: cidr(tc.alias)}}
 		}

@@ -8,6 +8,7 @@ import (
 
 	"causeway/clustermesh/gossip"
 	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/peercheck"
 	"causeway/clustermesh/table/tabletest"
 	"causeway/identity"
 	"causeway/internal/endpointcheck"
@@ -55,18 +56,18 @@ func TestPeerThatMostSpeakersHaveLost(t *testing.T) {
 }
 
 func TestSilenceOnAllPortsBlamesNone(t *testing.T) {
-	check := func(name string, outcome peering.Outcome, detail string) peering.Check {
-		return peering.Check{Name: name, From: "east", To: "west", Outcome: outcome, Detail: detail}
+	check := func(name string, outcome peercheck.Outcome, detail string) peercheck.Check {
+		return peercheck.Check{Name: name, From: "east", To: "west", Outcome: outcome, Detail: detail}
 	}
-	checks := []peering.Check{
-		{Name: peering.CheckStore, From: "east", To: "east", Outcome: peering.OK},
-		check(peering.CheckTCP, peering.Failed, endpointcheck.ErrNoResponse.Error()+" within 1.5s"),
-		check(peering.CheckAPI, peering.Failed, "no response"),
+	checks := []peercheck.Check{
+		{Name: peercheck.CheckStore, From: "east", To: "east", Outcome: peercheck.OK},
+		check(peercheck.CheckTCP, peercheck.Failed, endpointcheck.ErrNoResponse.Error()+" within 1.5s"),
+		check(peercheck.CheckAPI, peercheck.Failed, "no response"),
 	}
 	if got := blackout("east/node4", checks); !strings.HasPrefix(got, "no packets get through between east/node4") {
 		t.Errorf("nothing responds: %q", got)
 	}
-	if got := blackout("east/node4", append(checks, check(peering.CheckGossipTCP, peering.OK, ""))); got != "" {
+	if got := blackout("east/node4", append(checks, check(peercheck.CheckGossipTCP, peercheck.OK, ""))); got != "" {
 		t.Errorf("gossip responds: %q", got)
 	}
 }

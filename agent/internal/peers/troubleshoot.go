@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/peercheck"
 	"causeway/internal/wait/rtt"
 )
 
@@ -21,13 +21,13 @@ const (
 // Troubleshoot checks the connection to a peer in both directions and sends each
 // result as it completes. It returns a sentence describing the first failure, or
 // "" if all checks pass.
-func (p *Peers) Troubleshoot(ctx context.Context, c *Channel, send func(peering.Check)) (verdict string) {
+func (p *Peers) Troubleshoot(ctx context.Context, c *Channel, send func(peercheck.Check)) (verdict string) {
 	ctx, cancel := context.WithTimeout(ctx, rtt.Timeout(troubleshootTimeout, p.cfg.rttTo(c.Cluster), troubleshootTrips))
 	defer cancel()
 	record := c.Peer()
 	var mu sync.Mutex
-	checks := map[string][]peering.Check{}
-	report := func(check peering.Check) {
+	checks := map[string][]peercheck.Check{}
+	report := func(check peercheck.Check) {
 		mu.Lock()
 		defer mu.Unlock()
 		checks[check.From] = append(checks[check.From], check)
@@ -64,14 +64,14 @@ func (p *Peers) Troubleshoot(ctx context.Context, c *Channel, send func(peering.
 }
 
 // checkLocalStore checks the local etcd, on which everything else depends.
-func (p *Peers) checkLocalStore() peering.Check {
+func (p *Peers) checkLocalStore() peercheck.Check {
 	name := p.cfg.Self.Cluster
-	check := peering.Check{
-		Name: peering.CheckStore, From: name, To: name, Target: strings.Join(p.cfg.Endpoints, ","), Outcome: peering.OK,
+	check := peercheck.Check{
+		Name: peercheck.CheckStore, From: name, To: name, Target: strings.Join(p.cfg.Endpoints, ","), Outcome: peercheck.OK,
 		Detail: "the local etcd responds",
 	}
 	if _, problems := p.cfg.Channels.own.State(p.cfg.Refusals, time.Time{}); len(problems) > 0 {
-		check.Outcome = peering.Failed
+		check.Outcome = peercheck.Failed
 		check.Detail = strings.Join(problems, "; ")
 		check.Cause = "fix this cluster's etcd first"
 	}
@@ -81,20 +81,20 @@ func (p *Peers) checkLocalStore() peering.Check {
 // checkOrder is the order in which failures are reported. Prerequisites come
 // first, and for the same check, this cluster's direction does.
 var checkOrder = []string{
-	peering.CheckTransit, peering.CheckName, peering.CheckTCP, peering.CheckMTU, peering.CheckClock, peering.CheckTLS,
-	peering.CheckStore, peering.CheckAPI,
-	peering.CheckGossipTCP, peering.CheckGossipUDP, peering.CheckTunnel, peering.CheckWireGuard, peering.CheckPods,
+	peercheck.CheckTransit, peercheck.CheckName, peercheck.CheckTCP, peercheck.CheckMTU, peercheck.CheckClock, peercheck.CheckTLS,
+	peercheck.CheckStore, peercheck.CheckAPI,
+	peercheck.CheckGossipTCP, peercheck.CheckGossipUDP, peercheck.CheckTunnel, peercheck.CheckWireGuard, peercheck.CheckPods,
 	checkNodes,
 }
 
 // firstFailure describes the first failure and its cause in one sentence, or
 // returns "". A wrong clock makes certificates look expired, so it is reported
 // before them.
-func firstFailure(checks []peering.Check) string {
-	slices.SortStableFunc(checks, func(a, b peering.Check) int { return checkScope(a) - checkScope(b) })
+func firstFailure(checks []peercheck.Check) string {
+	slices.SortStableFunc(checks, func(a, b peercheck.Check) int { return checkScope(a) - checkScope(b) })
 	for _, name := range checkOrder {
 		for _, c := range checks {
-			if c.Outcome == peering.Failed && (c.Name == name || c.From == c.To) {
+			if c.Outcome == peercheck.Failed && (c.Name == name || c.From == c.To) {
 				verdict := c.Name + " from " + c.From + " to " + c.To + parenthesize(c.Target) + ": " + c.Detail
 				if c.Cause != "" {
 					verdict += "; likely cause: " + c.Cause
@@ -107,7 +107,7 @@ func firstFailure(checks []peering.Check) string {
 }
 
 // checkScope is 0 for a check within a cluster, on which all others depend.
-func checkScope(c peering.Check) int {
+func checkScope(c peercheck.Check) int {
 	if c.From == c.To {
 		return 0
 	}

@@ -12,7 +12,7 @@ import (
 
 	"causeway/clustermesh"
 	"causeway/clustermesh/gossip"
-	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/records"
 	"causeway/clustermesh/table"
 	"causeway/identity"
 	"causeway/identity/pki"
@@ -40,13 +40,13 @@ func (p *Peers) List() []api.Peer {
 }
 
 // leftPeer describes a peer that has disconnected this cluster.
-func leftPeer(p peering.Peer) api.Peer {
+func leftPeer(p records.Peer) api.Peer {
 	return api.Peer{
-		Name: p.Name(), ID: p.Cluster.ID, State: string(peering.Left), Since: p.Since, StoreEndpoints: p.StoreEndpoints,
+		Name: p.Name(), ID: p.Cluster.ID, State: string(records.Left), Since: p.Since, StoreEndpoints: p.StoreEndpoints,
 		Endpoints: p.Endpoints, Declared: p.Declared,
 		Why: []string{fmt.Sprintf(
 			"peer left: cluster %s has disconnected this cluster; remove it with: %s",
-			p.Name(), peering.DisconnectCommand(p.Name(), p.Declared))},
+			p.Name(), records.DisconnectCommand(p.Name(), p.Declared))},
 		SyncLag: -1, Out: api.Path{Last: -1}, In: api.Path{Last: -1}, Version: p.Cluster.Version,
 	}
 }
@@ -135,15 +135,15 @@ func (p *Peers) describe(c *Channel, overview gossip.Overview, includeRemote boo
 	}
 	out.Nodes = len(overviewNodes(overview, c.Cluster))
 	switch {
-	case record.State == peering.Joining:
-		out.State = string(peering.Joining)
+	case record.State == records.Joining:
+		out.State = string(records.Joining)
 		if len(out.Why) == 0 {
 			problem("connecting: traffic has not been verified in both directions yet")
 		}
 	case len(out.Why) > 0:
 		out.State = "not connected"
 	default:
-		out.State = string(peering.Connected)
+		out.State = string(records.Connected)
 	}
 	return out
 }
@@ -169,7 +169,7 @@ func (p *Peers) clockProblem(cluster string, skew time.Duration) string {
 
 // certProblem describes a problem with this cluster's certificate for a peer,
 // or with the peer's for this cluster.
-func (p *Peers) certProblem(record peering.Peer, out *api.Peer) string {
+func (p *Peers) certProblem(record records.Peer, out *api.Peer) string {
 	cert, err := pki.ParseCert([]byte(record.Cert))
 	if err != nil {
 		return "cannot read the certificate for its etcd: " + err.Error()
@@ -193,7 +193,7 @@ func (p *Peers) certProblem(record peering.Peer, out *api.Peer) string {
 
 // postdatedFix is the advice for a certificate that is not valid yet. Unlike an
 // expired one, a new connection does not replace it.
-func postdatedFix(record peering.Peer) string {
+func postdatedFix(record records.Peer) string {
 	return "synchronize the clocks, and if this persists, " + record.HowToReconnect()
 }
 
@@ -281,7 +281,7 @@ func (p *Peers) inboundPath(c *Channel, last report) api.Path {
 		// Reports are fetched on demand, so age alone is no failure: the
 		// response of a distant peer may still be on its way.
 		return path
-	case last.stale() && errors.Is(last.err, peering.ErrLeft):
+	case last.stale() && errors.Is(last.err, records.ErrLeft):
 		path.Problem = fmt.Sprintf("peer left: cluster %s has disconnected this cluster", c.Cluster)
 		return path
 	case last.stale() && last.err != nil:

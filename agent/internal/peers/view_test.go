@@ -8,6 +8,7 @@ import (
 
 	"causeway/clustermesh/gossip"
 	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/records"
 	"causeway/identity"
 	"causeway/identity/pki"
 	"causeway/observe/api"
@@ -31,7 +32,7 @@ func TestInIsThePeersWord(t *testing.T) {
 		{"well", report{lastResponse: now, remote: peering.Report{Node: node, RTT: time.Millisecond}}, true, ""},
 		{"it sees nothing", report{lastResponse: now, remote: peering.Report{Node: node, Last: -1, Problems: []string{"data path: no packet"}}}, false, "reported by west/node2: data path: no packet"},
 		{"silent", report{lastResponse: now.Add(-time.Minute), err: errors.New("no route")}, false, "the peering API of west failed (no route)"},
-		{"left", report{lastResponse: now.Add(-time.Minute), err: peering.ErrLeft}, false, "peer left"},
+		{"left", report{lastResponse: now.Add(-time.Minute), err: records.ErrLeft}, false, "peer left"},
 	} {
 		path := p.inboundPath(c, test.last)
 		if path.OK != test.ok || !strings.Contains(path.Problem, test.want) || (test.want == "" && path.Problem != "") {
@@ -85,7 +86,7 @@ func TestCertificatesEnd(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	record := peering.Peer{
+	record := records.Peer{
 		Cluster: identity.ClusterInfo{Name: "west"}, Cert: string(pair.Cert), UserExpires: now.Add(time.Hour),
 	}
 	for _, test := range []struct {

@@ -8,7 +8,7 @@ import (
 	"github.com/cilium/statedb"
 
 	"causeway/agent/internal/history"
-	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/records"
 	"causeway/identity"
 	"causeway/observe/api"
 )
@@ -92,10 +92,10 @@ func (s *Server) withStateAges(peers []api.Peer) []api.Peer {
 
 	for i := range peers {
 		p := &peers[i]
-		switch peering.State(p.State) {
-		case peering.Joining, peering.Left:
+		switch records.State(p.State) {
+		case records.Joining, records.Left:
 			p.StateSince = p.Since
-		case peering.Connected:
+		case records.Connected:
 			p.StateSince = latest(p.Since, observed[i])
 			if s.History != nil {
 				p.StateSince = latest(p.StateSince, s.History.PeerReturned(p.Name))

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"slices"
 
-	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/records"
 	"causeway/observe/api"
 )
 
@@ -21,7 +21,7 @@ func addDegraded(s *api.Status) {
 	}
 	for i := range s.Peers {
 		p := &s.Peers[i]
-		if p.State != string(peering.Connected) {
+		if p.State != string(records.Connected) {
 			continue // either reported as a problem, or intended
 		}
 		if p.Out.Loss >= lossThresholdPercent {

@@ -9,7 +9,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 	dto "github.com/prometheus/client_model/go"
 
-	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/records"
 	"causeway/datapath"
 	"causeway/identity"
 	"causeway/lb"
@@ -197,7 +197,7 @@ func (e emitter) agent(s snapshot) {
 		e.gauge(metricAlive, float64(n), of[0], of[1])
 	}
 	for _, p := range s.status.Peers {
-		e.flag(metricPeers, p.State == string(peering.Connected), p.Name)
+		e.flag(metricPeers, p.State == string(records.Connected), p.Name)
 		if p.Out.MTU > 0 {
 			e.gauge(metricPathMTU, float64(p.Out.MTU), p.Name)
 		}

@@ -13,6 +13,8 @@ import (
 	"causeway/clustermesh/ca/caholder"
 	"causeway/clustermesh/gossip"
 	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/peercheck"
+	"causeway/clustermesh/peering/tokens"
 	"causeway/clustermesh/table"
 	"causeway/datapath"
 	"causeway/identity"
@@ -230,7 +232,7 @@ type Gossip interface {
 // Peers reports on the connections to other clusters.
 type Peers interface {
 	List() []api.Peer
-	Troubleshoot(ctx context.Context, c *peers.Channel, report func(peering.Check)) (verdict string)
+	Troubleshoot(ctx context.Context, c *peers.Channel, report func(peercheck.Check)) (verdict string)
 }
 
 // Certs manages the certificates that this node uses.
@@ -241,8 +243,8 @@ type Certs interface {
 
 // Peering joins and leaves clusters.
 type Peering interface {
-	CreateToken(ctx context.Context, o peering.TokenOptions) (peering.Token, error)
-	Tokens(ctx context.Context) ([]peering.TokenRecord, error)
+	CreateToken(ctx context.Context, o tokens.Options) (tokens.Token, error)
+	Tokens(ctx context.Context) ([]tokens.Record, error)
 	DeleteToken(ctx context.Context, id string) error
 	Connect(ctx context.Context, token string, o peering.ConnectOptions, report func(peering.Event)) error
 	Disconnect(ctx context.Context, name string, force bool) (peering.Disconnected, error)

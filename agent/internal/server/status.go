@@ -12,7 +12,7 @@ import (
 	"github.com/cilium/statedb"
 
 	"causeway/agent/internal/services"
-	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/records"
 	"causeway/clustermesh/table"
 	"causeway/datapath"
 	"causeway/identity"
@@ -99,7 +99,7 @@ func (s *Server) status() (api.Status, []<-chan struct{}, error) {
 	out.Peers = s.withStateAges(withTransit(s.Peers.List(), out.Transit))
 	addTransitProblems(&out)
 	for _, p := range out.Peers {
-		if p.State == string(peering.Left) {
+		if p.State == string(records.Left) {
 			continue // listed, but not a problem: the operator should disconnect it here too
 		}
 		for _, why := range p.Why {

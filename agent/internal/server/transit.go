@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"strings"
 
-	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/records"
 	"causeway/identity"
 	"causeway/observe/api"
 	"causeway/tunnel/transit"
@@ -50,7 +50,7 @@ func (s *Server) peers() []api.Peer { return s.withStateAges(withTransit(s.Peers
 func withTransit(peers []api.Peer, status *transit.Status) []api.Peer {
 	for i := range peers {
 		p := &peers[i]
-		if p.Path != identity.PathTransit || p.State == string(peering.Left) {
+		if p.Path != identity.PathTransit || p.State == string(records.Left) {
 			continue
 		}
 		p.Transit = new(cmp.Or(status, &transit.Status{}).Peer(p.Name))
@@ -60,7 +60,7 @@ func withTransit(peers []api.Peer, status *transit.Status) []api.Peer {
 		// Everything else that fails is a consequence.
 		p.Why = []string{fmt.Sprintf("the transit link is down, so the state of its nodes is unknown: %s",
 			cmp.Or(p.Transit.Error, "no link responds"))}
-		if p.State == string(peering.Connected) {
+		if p.State == string(records.Connected) {
 			p.State = "not connected"
 		}
 	}

@@ -6,7 +6,7 @@ import (
 
 	"causeway/agent/internal/peers"
 	"causeway/clustermesh/ca/caholder"
-	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/peercheck"
 	"causeway/observe/api"
 )
 
@@ -37,7 +37,7 @@ func (s *Server) troubleshoot(w http.ResponseWriter, r *http.Request) {
 	var all sync.WaitGroup
 	for _, c := range channels {
 		all.Go(func() {
-			verdict := s.Peers.Troubleshoot(r.Context(), c, func(check peering.Check) {
+			verdict := s.Peers.Troubleshoot(r.Context(), c, func(check peercheck.Check) {
 				out.Send(api.TroubleshootEvent{Peer: c.Cluster, Check: caholder.APICheck(check)})
 			})
 			if verdict == "" {

@@ -5,6 +5,8 @@ import (
 	"net/http"
 
 	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/addressplan"
+	"causeway/clustermesh/peering/tokens"
 	"causeway/internal/clusterlabels"
 	"causeway/observe/api"
 )
@@ -15,7 +17,7 @@ type Access interface {
 	Forget(ctx context.Context, peer string) (lifted string, err error)
 	SetLabels(ctx context.Context, peer string, labels clusterlabels.ClusterLabels) error
 	SetPodIPs(ctx context.Context, peer string, o peering.PodIPOptions) (peering.PodIPResult, error)
-	TokenNotes(ctx context.Context, o peering.TokenOptions) ([]string, error)
+	TokenNotes(ctx context.Context, o tokens.Options) ([]string, error)
 }
 
 func (s Routes) awaitNodes(w http.ResponseWriter, r *http.Request) {
@@ -47,7 +49,7 @@ func (s Routes) setPodIPs(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	now, err := s.Access.SetPodIPs(r.Context(), r.PathValue("name"), peering.PodIPOptions{
-		Mode: peering.PodIPs(req.Mode), Finish: req.Finish, Force: req.Force, DryRun: req.DryRun,
+		Mode: addressplan.PodIPs(req.Mode), Finish: req.Finish, Force: req.Force, DryRun: req.DryRun,
 	})
 	api.Answer(w, api.PodIPs(now), err)
 }

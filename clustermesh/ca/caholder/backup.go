@@ -12,6 +12,10 @@ import (
 
 	"causeway/clustermesh/ca/nodecreds"
 	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/castore"
+	"causeway/clustermesh/peering/gossipkeys"
+	"causeway/clustermesh/peering/peerstore"
+	"causeway/clustermesh/peering/records"
 	"causeway/identity"
 	"causeway/identity/pki"
 	"causeway/internal/codec"
@@ -38,7 +42,7 @@ type Backups struct {
 // others again.
 func BackupPrefixes(cluster string) []string {
 	return []string{
-		peering.AuthorityKey, peering.RingKey, ClusterIDKey, peering.PeersPrefix, nodecreds.RevokedPrefix,
+		castore.Key, gossipkeys.RingKey, ClusterIDKey, records.PeersPrefix, nodecreds.RevokedPrefix,
 		policy.ExportPrefix(cluster),
 		policiesPrefix, gatewaysPrefix,
 		kvstore.PrivatePrefix + "policy/keys/",
@@ -55,8 +59,8 @@ func (b Backups) Backup(ctx context.Context) (out api.Backup, err error) {
 		out.ClusterID = uint8(info.ID)
 	}
 	for _, prefix := range BackupPrefixes(b.Cluster) {
-		if prefix == peering.AuthorityKey && b.CA != nil {
-			out.Entries = append(out.Entries, api.BackupEntry{Key: prefix, Value: peering.EncodeAuthority(b.CA)})
+		if prefix == castore.Key && b.CA != nil {
+			out.Entries = append(out.Entries, api.BackupEntry{Key: prefix, Value: castore.Encode(b.CA)})
 			continue
 		}
 		entries, err := b.Store.List(ctx, prefix)
@@ -82,7 +86,7 @@ func (b Backups) Restore(ctx context.Context, from api.Backup, overwrite bool) (
 		return done, api.Invalid("the backup is of cluster %q, but this is cluster %q", from.Cluster, b.Cluster)
 	}
 	if overwrite && replacesCA(from) {
-		if _, err := peering.DecodeAuthority(from.Entries[0].Value); err != nil {
+		if _, err := castore.Decode(from.Entries[0].Value); err != nil {
 			return done, api.Invalid("the new CA is invalid: %v; nothing was changed", err)
 		}
 		err = b.restoreEntry(ctx, from.Entries[0], true, &done)
@@ -94,7 +98,7 @@ func (b Backups) Restore(ctx context.Context, from api.Backup, overwrite bool) (
 			return done, api.Invalid("the backup contains the unexpected key %q; nothing was changed", e.Key)
 		}
 	}
-	peers := peering.PeerBackup{
+	peers := peerstore.Backup{
 		Intents: from.Intents, Skipped: from.Options.Skipped, Overwrite: overwrite, Widen: from.Options.Widen,
 	}
 	if err := peers.Check(); err != nil {
@@ -102,17 +106,17 @@ func (b Backups) Restore(ctx context.Context, from api.Backup, overwrite bool) (
 	}
 	for _, e := range from.Entries {
 		switch {
-		case e.Key == peering.AuthorityKey:
+		case e.Key == castore.Key:
 			if err := b.checkCA(ctx, e.Value); err != nil {
 				return done, err
 			}
-		case e.Key == peering.RingKey:
-			if codec.Unmarshal(e.Value, new(peering.StoredRing)) != nil { // The error might quote a key.
+		case e.Key == gossipkeys.RingKey:
+			if codec.Unmarshal(e.Value, new(gossipkeys.StoredRing)) != nil { // The error might quote a key.
 				return done, api.Invalid("the backup's gossip keys are damaged; nothing was changed; "+
 					"use another backup, or remove its entry %s", e.Key)
 			}
-		case strings.HasPrefix(e.Key, peering.PeersPrefix):
-			p, err := peering.DecodePeer(e.Key, e.Value)
+		case strings.HasPrefix(e.Key, records.PeersPrefix):
+			p, err := records.DecodePeer(e.Key, e.Value)
 			if err != nil {
 				return done, api.Invalid(
 					"the backup is damaged: %v; nothing was changed; use --skip-peer to omit that peer", err)
@@ -131,7 +135,7 @@ func (b Backups) Restore(ctx context.Context, from api.Backup, overwrite bool) (
 		defer b.pauseNames(ctx)()
 	}
 	for _, e := range from.Entries {
-		if strings.HasPrefix(e.Key, peering.PeersPrefix) {
+		if strings.HasPrefix(e.Key, records.PeersPrefix) {
 			continue
 		}
 		if err := guard.restore(ctx, e, &done); err != nil {
@@ -178,12 +182,12 @@ func (b Backups) pauseNames(ctx context.Context) (resume func()) {
 // etcd's files next. The CLI sends it as a backup that holds only the CA
 // and, unlike any real backup, has no date.
 func replacesCA(from api.Backup) bool {
-	return from.At.IsZero() && len(from.Entries) == 1 && from.Entries[0].Key == peering.AuthorityKey
+	return from.At.IsZero() && len(from.Entries) == 1 && from.Entries[0].Key == castore.Key
 }
 
 // restoreEntry writes one entry and counts the outcome in done.
 func (b Backups) restoreEntry(ctx context.Context, e api.BackupEntry, overwrite bool, done *api.Restored) error {
-	if e.Key == peering.AuthorityKey && b.CA != nil {
+	if e.Key == castore.Key && b.CA != nil {
 		done.Same++
 		return nil
 	}
@@ -200,7 +204,7 @@ func (b Backups) restoreEntry(ctx context.Context, e api.BackupEntry, overwrite 
 		case strings.HasPrefix(e.Key, nodecreds.RevokedPrefix) && nodecreds.Supersedes(existing.Value, e.Value):
 			done.Same++
 			return nil
-		case e.Key == peering.RingKey:
+		case e.Key == gossipkeys.RingKey:
 			return b.restoreRing(ctx, existing, e.Value, done)
 		case !overwrite:
 			done.Other = append(done.Other, e.Key)
@@ -218,7 +222,7 @@ func (b Backups) restoreEntry(ctx context.Context, e api.BackupEntry, overwrite 
 // checkCA rejects a backup made under another CA. etcd trusts the CA in its
 // files: it would reject the backup's peers, and fail its next start.
 func (b Backups) checkCA(ctx context.Context, value []byte) error {
-	ca, err := peering.DecodeAuthority(value)
+	ca, err := castore.Decode(value)
 	if err != nil {
 		return api.Invalid("the backup is damaged: %v; nothing was changed", err)
 	}

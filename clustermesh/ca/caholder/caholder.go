@@ -22,6 +22,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/castore"
+	"causeway/clustermesh/peering/peerstore"
 	"causeway/identity"
 	"causeway/identity/pki"
 	"causeway/kvstore"
@@ -91,8 +93,8 @@ func New(cfg Config) *Holder {
 	return h
 }
 
-func (h *Holder) administer(ctx context.Context, authority *pki.Authority) (peering.Administrator, error) {
-	root, err := peering.RootConfig(h.cfg.Endpoints, authority, time.Now())
+func (h *Holder) administer(ctx context.Context, authority *pki.Authority) (peerstore.Administrator, error) {
+	root, err := castore.RootConfig(h.cfg.Endpoints, authority, time.Now())
 	if err != nil {
 		return nil, err
 	}

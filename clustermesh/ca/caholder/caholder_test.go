@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/castore"
 	"causeway/identity/pki"
 	"causeway/kvstore"
 	"causeway/kvstore/etcd"
@@ -62,7 +62,7 @@ func TestBackupHasTheCAButEtcdNeverDoes(t *testing.T) {
 	}
 	backup, err := client.Backup(ctx)
 	if err != nil || len(backup.Entries) != 2 ||
-		string(backup.Entries[0].Value) != string(peering.EncodeAuthority(ca)) {
+		string(backup.Entries[0].Value) != string(castore.Encode(ca)) {
 		t.Fatalf("the backup lacks the CA or the ID: %v", err)
 	}
 	if err := store.Delete(ctx, ClusterIDKey); err != nil {
@@ -71,7 +71,7 @@ func TestBackupHasTheCAButEtcdNeverDoes(t *testing.T) {
 	if done, err := client.Restore(ctx, backup, true); err != nil || done.Written != 1 {
 		t.Fatalf("restored %+v: %v", done, err)
 	}
-	if _, err := store.Get(ctx, peering.AuthorityKey); !errors.Is(err, kvstore.ErrNotFound) {
+	if _, err := store.Get(ctx, castore.Key); !errors.Is(err, kvstore.ErrNotFound) {
 		t.Errorf("reading the CA key from etcd: %v", err)
 	}
 	other, _, _ := start(t)

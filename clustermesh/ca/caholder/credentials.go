@@ -9,6 +9,7 @@ import (
 
 	"causeway/clustermesh/ca/nodecreds"
 	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/records"
 	"causeway/identity"
 )
 
@@ -52,7 +53,7 @@ func (h *Holder) keyHosts(ctx context.Context) (all []netip.Addr) {
 		}
 	}
 	// Only the replicas' values are addresses. The result is a hint, so errors are ignored.
-	holders, _ := h.cfg.Store.List(ctx, peering.HoldersPrefix)
+	holders, _ := h.cfg.Store.List(ctx, records.HoldersPrefix)
 	for _, e := range holders {
 		add(string(e.Value))
 	}

@@ -10,7 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/castore"
+	"causeway/clustermesh/peering/gossipkeys"
 	"causeway/identity"
 	"causeway/identity/pki"
 	"causeway/internal/dev/testenv/fuzzdoc"
@@ -27,12 +28,12 @@ func FuzzRestore(f *testing.F) {
 	}
 	// Values are plain JSON here: mutations of base64 would rarely be valid.
 	const rest = `{"version":1,"cluster":"east","clusterID":1,"intents":[{"peer":"west"}],"values":{%q:%s}}`
-	ring, _ := json.Marshal(peering.StoredRing{At: 5, Keys: [][]byte{make([]byte, 32)}})
+	ring, _ := json.Marshal(gossipkeys.StoredRing{At: 5, Keys: [][]byte{make([]byte, 32)}})
 	fuzzdoc.Run(f, []string{
-		fmt.Sprintf(rest, peering.RingKey, ring),
-		fmt.Sprintf(rest, peering.RingKey, "[]"),
+		fmt.Sprintf(rest, gossipkeys.RingKey, ring),
+		fmt.Sprintf(rest, gossipkeys.RingKey, "[]"),
 		fmt.Sprintf(rest, ClusterIDKey, "2"),
-		fmt.Sprintf(rest, peering.AuthorityKey, `{"cert":"","key":""}`),
+		fmt.Sprintf(rest, castore.Key, `{"cert":"","key":""}`),
 		fmt.Sprintf(rest, policiesPrefix+"mark", `{"version":3}`),
 		fmt.Sprintf(rest, policy.LocalNamespacesKey("east"), policy.LocalNamespaces("east", []string{"a"}).Encode()),
 		fmt.Sprintf(rest, identity.IdentityKey("east", 65792), `{"id":65792,"labels":{"app":"web"}}`),
@@ -50,7 +51,7 @@ func FuzzRestore(f *testing.F) {
 		}
 		store := etcd.NewMemory()
 		defer store.Close()
-		if err := store.Put(t.Context(), peering.RingKey, []byte("{}")); err != nil {
+		if err := store.Put(t.Context(), gossipkeys.RingKey, []byte("{}")); err != nil {
 			t.Fatal(err)
 		}
 		h := New(Config{Cluster: "east", Authority: ca, Store: store, NodeCredentials: true, Log: slog.New(slog.DiscardHandler)})

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/records"
 	"causeway/identity"
 	"causeway/kvstore"
 	"causeway/lb"
@@ -28,13 +28,13 @@ const (
 // It rewrites the Services, which belong to no node. Identities get new numbers
 // when they are next needed.
 func Renumber(ctx context.Context, store kvstore.Store, name string, id identity.ClusterID) error {
-	stored, err := store.List(ctx, peering.PeersPrefix)
+	stored, err := store.List(ctx, records.PeersPrefix)
 	if err != nil {
 		return err
 	}
 	var peers []string
 	for _, e := range stored {
-		if p, err := peering.DecodePeer(e.Key, e.Value); err == nil && p.State != peering.Left {
+		if p, err := records.DecodePeer(e.Key, e.Value); err == nil && p.State != records.Left {
 			peers = append(peers, p.Name())
 		}
 	}

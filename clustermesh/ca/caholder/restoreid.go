@@ -10,7 +10,7 @@ import (
 	"strconv"
 	"strings"
 
-	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/records"
 	"causeway/identity"
 	"causeway/kvstore"
 	"causeway/lb"
@@ -27,7 +27,7 @@ type clusterIDs struct {
 }
 
 // planID decides on the backup's ID, unless a later connection depends on the current one.
-func (b Backups) planID(ctx context.Context, from api.Backup, peers []peering.Peer) (ids clusterIDs, err error) {
+func (b Backups) planID(ctx context.Context, from api.Backup, peers []records.Peer) (ids clusterIDs, err error) {
 	ids.saved = identity.ClusterID(from.ClusterID)
 	for _, e := range from.Entries {
 		if e.Key == ClusterIDKey {
@@ -36,7 +36,7 @@ func (b Backups) planID(ctx context.Context, from api.Backup, peers []peering.Pe
 	}
 	assigned, err1 := b.valueOf(ctx, ClusterIDKey)
 	entry, err2 := b.valueOf(ctx, identity.ClusterKey)
-	records, err3 := b.Store.List(ctx, peering.PeersPrefix)
+	records, err3 := b.Store.List(ctx, records.PeersPrefix)
 	if err := errors.Join(err1, err2, err3); err != nil {
 		return ids, fmt.Errorf("read the cluster ID: %w", err)
 	}
@@ -65,16 +65,16 @@ func (b Backups) planID(ctx context.Context, from api.Backup, peers []peering.Pe
 
 // compareConnections returns the peers whose connections in etcd are not in the
 // backup, and the backup's other peers.
-func compareConnections(stored []kvstore.Entry, saved []peering.Peer) (later, needed []string) {
+func compareConnections(stored []kvstore.Entry, saved []records.Peer) (later, needed []string) {
 	for _, e := range stored {
-		p, err := peering.DecodePeer(e.Key, e.Value)
-		same := func(s peering.Peer) bool { return s.Connection() == p.Connection() }
-		if err == nil && p.State != peering.Left && !slices.ContainsFunc(saved, same) {
+		p, err := records.DecodePeer(e.Key, e.Value)
+		same := func(s records.Peer) bool { return s.Connection() == p.Connection() }
+		if err == nil && p.State != records.Left && !slices.ContainsFunc(saved, same) {
 			later = append(later, p.Name())
 		}
 	}
 	for _, p := range saved {
-		if p.State == peering.Connected && !slices.Contains(later, p.Name()) {
+		if p.State == records.Connected && !slices.Contains(later, p.Name()) {
 			needed = append(needed, p.Name())
 		}
 	}

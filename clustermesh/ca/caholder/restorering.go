@@ -6,7 +6,8 @@ import (
 	"fmt"
 
 	"causeway/clustermesh/gossip"
-	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/gossipkeys"
+	"causeway/clustermesh/peering/records"
 	"causeway/internal/codec"
 	"causeway/kvstore"
 	"causeway/observe/api"
@@ -15,12 +16,12 @@ import (
 // restoreRing replaces the gossip key that a rebuilt cluster has generated. Newer keys
 // stay, and so do those of a cluster that has peers already, which may be using them.
 func (b Backups) restoreRing(ctx context.Context, existing kvstore.Entry, backup []byte, done *api.Restored) error {
-	var now, saved peering.StoredRing
+	var now, saved gossipkeys.StoredRing
 	_ = codec.Unmarshal(existing.Value, &now) // damaged keys count as the oldest
 	if err := codec.Unmarshal(backup, &saved); err != nil {
 		return fmt.Errorf("the backup's gossip keys are damaged: %w", err)
 	}
-	peers, err := b.Store.List(ctx, peering.PeersPrefix)
+	peers, err := b.Store.List(ctx, records.PeersPrefix)
 	if err != nil {
 		return err
 	}
@@ -31,7 +32,7 @@ func (b Backups) restoreRing(ctx context.Context, existing kvstore.Entry, backup
 	}
 	value, err := json.Marshal(saved)
 	if err == nil {
-		err = b.Store.CompareAndSwap(ctx, peering.RingKey, existing.Revision, value)
+		err = b.Store.CompareAndSwap(ctx, gossipkeys.RingKey, existing.Revision, value)
 	}
 	if err == nil {
 		done.Written++

@@ -10,6 +10,10 @@ import (
 	"time"
 
 	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/castore"
+	"causeway/clustermesh/peering/peercheck"
+	"causeway/clustermesh/peering/records"
+	"causeway/clustermesh/peering/tokens"
 	"causeway/identity/pki"
 	"causeway/observe/api"
 )
@@ -18,8 +22,8 @@ import (
 // and so does an agent with shared credentials.
 type Routes struct {
 	Peering interface {
-		CreateToken(ctx context.Context, o peering.TokenOptions) (peering.Token, error)
-		Tokens(ctx context.Context) ([]peering.TokenRecord, error)
+		CreateToken(ctx context.Context, o tokens.Options) (tokens.Token, error)
+		Tokens(ctx context.Context) ([]tokens.Record, error)
 		DeleteToken(ctx context.Context, id string) error
 		Connect(ctx context.Context, token string, o peering.ConnectOptions, report func(peering.Event)) error
 		Disconnect(ctx context.Context, name string, force bool) (peering.Disconnected, error)
@@ -74,11 +78,11 @@ func (s Routes) Handle(mux *http.ServeMux) {
 }
 
 func (s Routes) reject(w http.ResponseWriter, _ *http.Request) {
-	api.Answer(w, nil, api.Forbidden("%s: %s", peering.ErrNoCAKey, s.Elsewhere))
+	api.Answer(w, nil, api.Forbidden("%s: %s", castore.ErrNoCAKey, s.Elsewhere))
 }
 
 // APICheck converts a check for the local API.
-func APICheck(c peering.Check) *api.Check {
+func APICheck(c peercheck.Check) *api.Check {
 	return &api.Check{
 		Name: c.Name, From: c.From, To: c.To, Target: c.Target, Outcome: string(c.Outcome), Detail: c.Detail,
 		Cause: c.Cause, Took: api.Milliseconds(c.Took),
@@ -91,7 +95,7 @@ func (s Routes) createToken(w http.ResponseWriter, r *http.Request) {
 		api.Answer(w, nil, err)
 		return
 	}
-	options := peering.TokenOptions{
+	options := tokens.Options{
 		TTL: time.Duration(req.TTL) * time.Second, Isolated: !bool(req.Introduce), Via: req.Via, Scope: req.Scope,
 		Widen: req.Widen,
 	}
@@ -131,7 +135,7 @@ func (s Routes) tokens(w http.ResponseWriter, r *http.Request) {
 
 func (s Routes) deleteToken(w http.ResponseWriter, r *http.Request) {
 	err := s.Peering.DeleteToken(r.Context(), r.PathValue("id"))
-	if errors.Is(err, peering.ErrNoToken) {
+	if errors.Is(err, tokens.ErrNoToken) {
 		err = api.Missing("%w", err)
 	}
 	api.Answer(w, struct{}{}, err)
@@ -143,7 +147,7 @@ func (s Routes) connect(w http.ResponseWriter, r *http.Request) {
 		api.Answer(w, nil, err)
 		return
 	}
-	options := peering.ConnectOptions{Isolated: !bool(req.Introduce), Scope: req.Scope, Path: peering.PathChoice(req.Path)}
+	options := peering.ConnectOptions{Isolated: !bool(req.Introduce), Scope: req.Scope, Path: records.PathChoice(req.Path)}
 	options.Via = req.Via
 	options.Widen = req.Widen
 	options.Missing = req.Missing

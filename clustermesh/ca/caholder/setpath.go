@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/records"
 	"causeway/observe/api"
 )
 
@@ -19,7 +20,7 @@ func (s Routes) setPath(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	options := peering.PathOptions{
-		Path: peering.PathChoice(req.Path), AllowNodeAddressChange: req.AllowNodeAddressChange,
+		Path: records.PathChoice(req.Path), AllowNodeAddressChange: req.AllowNodeAddressChange,
 	}
 	switch err := options.Path.Check(); {
 	case err != nil:

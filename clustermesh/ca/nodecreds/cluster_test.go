@@ -20,7 +20,7 @@ import (
 	"testing"
 	"time"
 
-	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/castore"
 	"causeway/identity"
 	"causeway/identity/nodeapi"
 	"causeway/identity/pki"
@@ -387,7 +387,7 @@ func TestForgottenMachines(t *testing.T) {
 func TestMigration(t *testing.T) {
 	ctx := t.Context()
 	c := newCluster(t, nil)
-	must(t, peering.PrepareStore(ctx, c.Root, c.Authority))
+	must(t, castore.PrepareStore(ctx, c.Root, c.Authority))
 	files := etcd.Config{Endpoints: []string{c.etcd}, CAFile: c.file("ca.crt"), CertFile: c.file("agent.crt"), KeyFile: c.file("agent.key")}
 	shared := c.dial(files)
 	nodes := []*node{c.node(1), c.node(2)}
@@ -398,7 +398,7 @@ func TestMigration(t *testing.T) {
 	c.startHolder()
 	for _, n := range nodes {
 		must(t, c.finishMigration(ctx))
-		if _, err := shared.Get(ctx, peering.AuthorityKey); err != nil {
+		if _, err := shared.Get(ctx, castore.Key); err != nil {
 			t.Fatalf("the shared user lost its access before %s had migrated: %v", n.Node, err)
 		}
 		_, err := c.Revoke(ctx, "node1")
@@ -412,8 +412,8 @@ func TestMigration(t *testing.T) {
 		}
 		return nil
 	})
-	if _, err := shared.Get(ctx, identity.ClusterKey); !errors.Is(err, kvstore.ErrDenied) || len(c.keys(peering.AuthorityKey)) > 0 {
-		t.Errorf("afterwards the shared user gets %v, and etcd has %v", err, c.keys(peering.AuthorityKey))
+	if _, err := shared.Get(ctx, identity.ClusterKey); !errors.Is(err, kvstore.ErrDenied) || len(c.keys(castore.Key)) > 0 {
+		t.Errorf("afterwards the shared user gets %v, and etcd has %v", err, c.keys(castore.Key))
 	}
 	wantError(t, "the shared certificate afterwards", nodes[0].Renew(ctx), "no longer valid")
 }

@@ -27,7 +27,8 @@ import (
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/cache"
 
-	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/addressplan"
+	"causeway/clustermesh/peering/declaration"
 	"causeway/internal/unknownfields"
 	"causeway/k8s"
 	"causeway/k8s/internal/watch"
@@ -42,8 +43,8 @@ const (
 	heartbeat = time.Minute
 )
 
-// Client caches the Peerings. It implements [peering.Declarations] and
-// [peering.Origins].
+// Client caches the Peerings. It implements [declaration.Declarations] and
+// [declaration.Origins].
 type Client struct {
 	// Introductions is needed for introduced Peerings. Set it before Run.
 	Introductions Introductions
@@ -122,25 +123,25 @@ func (c *Client) Get(name string) *Peering {
 }
 
 // Lookup returns the declaration for a peer.
-func (c *Client) Lookup(ctx context.Context, peer string) (peering.Declaration, bool) {
+func (c *Client) Lookup(ctx context.Context, peer string) (declaration.Declaration, bool) {
 	p := c.Get(peer)
 	if p == nil {
-		return peering.Declaration{}, false
+		return declaration.Declaration{}, false
 	}
 	return c.Declaration(ctx, p), true
 }
 
 // Declaration combines a Peering with its Secret.
-func (c *Client) Declaration(ctx context.Context, p *Peering) peering.Declaration {
+func (c *Client) Declaration(ctx context.Context, p *Peering) declaration.Declaration {
 	s := c.secretOf(ctx, p)
-	return peering.Declaration{
+	return declaration.Declaration{
 		Peer: p.Name, Endpoints: p.Spec.Endpoints, Secret: s.value, SecretErr: s.err,
 		Version: fmt.Sprint(p.UID, "/", p.Generation), Problem: p.problem(),
 		TransitEndpoints: p.Spec.TransitEndpoints, Path: p.Spec.Path, Unreachable: p.unreachable(),
 		AllowNodeAddressChange: p.Spec.AllowNodeAddressChange, ReplaceCA: p.Spec.ReplaceCA, UID: string(p.UID),
 		Via: p.Spec.Via, Relay: p.Spec.Relay, Scope: p.Spec.Scope(), Labels: p.Spec.Labels,
 		ImportOmitted: p.Spec.Import == nil,
-		PodIPs:        peering.PodIPs(strings.ToLower(p.Spec.PodIPs)),
+		PodIPs:        addressplan.PodIPs(strings.ToLower(p.Spec.PodIPs)),
 		Introduce:     p.Spec.Introduce, Introduced: p.Spec.Introduced.By != "", Unknown: unknownfields.Of(p).Err(),
 	}
 }
@@ -197,7 +198,7 @@ func (c *Client) Deleted(ctx context.Context, peer string) bool {
 
 // Origin identifies a Peering and its CRD. Restoring a cluster's objects from a backup
 // creates both anew, whereas a user or a GitOps tool recreates only the Peering.
-func (c *Client) Origin(ctx context.Context, peer string) (o peering.Origin, err error) {
+func (c *Client) Origin(ctx context.Context, peer string) (o declaration.Origin, err error) {
 	object, err := c.read(ctx, peer)
 	if err != nil {
 		return o, fmt.Errorf("read the Peering %s: %w", peer, err)

@@ -18,7 +18,7 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime"
 
-	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/declaration"
 	"causeway/internal/clusterlabels"
 	"causeway/internal/unknownfields"
 	"causeway/lb"
@@ -49,7 +49,7 @@ type Introduced struct {
 
 // Introductions is implemented by [peering.Introductions].
 type Introductions interface {
-	From(ctx context.Context, introducer string) ([]peering.Declaration, error)
+	From(ctx context.Context, introducer string) ([]declaration.Declaration, error)
 	CheckNew(ctx context.Context, peer string) error
 	Seal(peer string, secret []byte) []byte
 	Unseal(peer string, sealed []byte) ([]byte, error)
@@ -83,7 +83,7 @@ func (s Spec) acceptedBy(introducer *Peering) Spec {
 }
 
 // selects reports whether a new cluster is wanted.
-func (a *Acceptance) selects(d peering.Declaration) bool {
+func (a *Acceptance) selects(d declaration.Declaration) bool {
 	labels, _ := clusterlabels.NewClusterLabels(d.Labels) // From has validated them.
 	return lb.Fleet{d.Peer: labels}.Boundary("", a.Clusters).Admits(d.Peer)
 }
@@ -115,7 +115,7 @@ func (c *Client) follow(ctx context.Context, introducer *Peering) error {
 			continue
 		}
 		before := p.Spec.Introduced.Checksum
-		if i := slices.IndexFunc(offers, func(d peering.Declaration) bool { return d.Peer == name }); i >= 0 {
+		if i := slices.IndexFunc(offers, func(d declaration.Declaration) bool { return d.Peer == name }); i >= 0 {
 			c.setOffer(&p.Spec, offers[i])
 		}
 		p.Spec = p.Spec.acceptedBy(introducer)
@@ -140,7 +140,7 @@ func (c *Client) follow(ctx context.Context, introducer *Peering) error {
 	return failure
 }
 
-func (c *Client) create(ctx context.Context, introducer *Peering, d peering.Declaration) error {
+func (c *Client) create(ctx context.Context, introducer *Peering, d declaration.Declaration) error {
 	if err := c.Introductions.CheckNew(ctx, d.Peer); err != nil {
 		return err
 	}
@@ -153,7 +153,7 @@ func (c *Client) create(ctx context.Context, introducer *Peering, d peering.Decl
 	return c.write(ctx, p)
 }
 
-func (c *Client) setOffer(s *Spec, d peering.Declaration) {
+func (c *Client) setOffer(s *Spec, d declaration.Declaration) {
 	s.Endpoints = d.Endpoints
 	s.TransitEndpoints = d.TransitEndpoints
 	s.Labels = d.Labels

@@ -14,7 +14,7 @@ import (
 	"k8s.io/client-go/dynamic"
 	"k8s.io/client-go/tools/cache"
 
-	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/declaration"
 )
 
 // fleet stands in for an introducer, and for the API server behind a cache.
@@ -22,7 +22,7 @@ type fleet struct {
 	dynamic.ResourceInterface
 	store  cache.Store
 	writes int
-	offers []peering.Declaration
+	offers []declaration.Declaration
 	err    error
 }
 
@@ -38,9 +38,11 @@ func (f *fleet) Update(_ context.Context, u *object, _ metav1.UpdateOptions, _ .
 	return u, f.store.Add(u)
 }
 
-func (f *fleet) From(context.Context, string) ([]peering.Declaration, error) { return f.offers, f.err }
-func (*fleet) Seal(_ string, secret []byte) []byte                           { return secret }
-func (*fleet) Unseal(_ string, sealed []byte) ([]byte, error)                { return sealed, nil }
+func (f *fleet) From(context.Context, string) ([]declaration.Declaration, error) {
+	return f.offers, f.err
+}
+func (*fleet) Seal(_ string, secret []byte) []byte            { return secret }
+func (*fleet) Unseal(_ string, sealed []byte) ([]byte, error) { return sealed, nil }
 
 func (*fleet) CheckNew(_ context.Context, peer string) error {
 	if peer == "banned" {
@@ -77,7 +79,7 @@ func TestIntroductionsWidenNothing(t *testing.T) {
 		}
 	}
 	for name, env := range map[string]string{"west": "prod", "hub": "prod", "banned": "prod", "lab": "test"} {
-		f.offers = append(f.offers, peering.Declaration{
+		f.offers = append(f.offers, declaration.Declaration{
 			Peer: name, Secret: []byte(name), Labels: map[string]string{"env": env, "area": "eu"},
 		})
 	}
@@ -109,7 +111,7 @@ func TestIntroductionsWidenNothing(t *testing.T) {
 }
 
 func TestPeeringOfANewerReleaseIsInvalid(t *testing.T) {
-	f := &fleet{store: cache.NewStore(cache.MetaNamespaceKeyFunc), offers: []peering.Declaration{{Peer: "west"}}}
+	f := &fleet{store: cache.NewStore(cache.MetaNamespaceKeyFunc), offers: []declaration.Declaration{{Peer: "west"}}}
 	c := &Client{Introductions: f, api: f, cache: f.store, log: slog.New(slog.DiscardHandler)}
 	hub := &object{Object: map[string]any{"spec": map[string]any{
 		"acceptIntroductions": map[string]any{"maxClusters": int64(0)},

@@ -9,7 +9,8 @@ import (
 	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/declaration"
+	"causeway/clustermesh/peering/records"
 	"causeway/internal/kinds"
 	"causeway/internal/scope"
 )
@@ -47,7 +48,7 @@ type Peering struct {
 type Spec struct {
 	Endpoints        []string           `json:"endpoints,omitempty"`
 	TransitEndpoints []string           `json:"transitEndpoints,omitempty"`
-	Path             peering.PathChoice `json:"path,omitempty"`
+	Path             records.PathChoice `json:"path,omitempty"`
 	SecretRef        struct {
 		Name string `json:"name"`
 	} `json:"secretRef,omitzero"`
@@ -107,7 +108,7 @@ type Status struct {
 	ObservedGeneration int64 `json:"observedGeneration"`
 	// ClusterID, Path and PeerCA are null rather than omitted, which removes them in a merge patch.
 	ClusterID  *int64              `json:"clusterID"`
-	Path       *peering.PathChoice `json:"path"`
+	Path       *records.PathChoice `json:"path"`
 	PeerCA     *string             `json:"peerCA"`
 	Conditions []metav1.Condition  `json:"conditions"`
 	// LastCheckTime is set by [Client.SetStatus].
@@ -115,10 +116,10 @@ type Status struct {
 }
 
 // StatusFor returns the status for a standing. invalid is the result of
-// [peering.Declaration.Check].
-func (p *Peering) StatusFor(s peering.Standing, invalid *peering.Standing) Status {
+// [declaration.Declaration.Check].
+func (p *Peering) StatusFor(s declaration.Standing, invalid *declaration.Standing) Status {
 	status := Status{ObservedGeneration: p.Generation, Conditions: slices.Clone(p.Status.Conditions)}
-	set := func(kind string, holds bool, why peering.Standing) {
+	set := func(kind string, holds bool, why declaration.Standing) {
 		c := metav1.Condition{
 			Type: kind, Status: metav1.ConditionFalse, Reason: why.Reason, Message: why.Message,
 			ObservedGeneration: p.Generation,
@@ -128,9 +129,9 @@ func (p *Peering) StatusFor(s peering.Standing, invalid *peering.Standing) Statu
 		}
 		meta.SetStatusCondition(&status.Conditions, c)
 	}
-	set(Ready, s.Reason == peering.ReasonConnected, s)
+	set(Ready, s.Reason == declaration.ReasonConnected, s)
 	set(Accepted, invalid == nil,
-		*cmp.Or(invalid, &peering.Standing{Reason: Accepted, Message: "the spec and the Secret are valid"}))
+		*cmp.Or(invalid, &declaration.Standing{Reason: Accepted, Message: "the spec and the Secret are valid"}))
 	if s.PeerID != 0 {
 		status.ClusterID = new(int64(s.PeerID))
 		if s.Path != "" {
@@ -139,7 +140,7 @@ func (p *Peering) StatusFor(s peering.Standing, invalid *peering.Standing) Statu
 		if s.PeerCA != "" {
 			status.PeerCA = new(s.PeerCA)
 		}
-		s = peering.Standing{Reason: peering.ReasonConnected, Message: "the clusters have exchanged certificates"}
+		s = declaration.Standing{Reason: declaration.ReasonConnected, Message: "the clusters have exchanged certificates"}
 	}
 	set(Connected, status.ClusterID != nil, s)
 	return status
@@ -164,13 +165,13 @@ func (p *Peering) unchecked(message string) Status {
 // unreachable reports whether the last attempt to contact the peer failed.
 func (p *Peering) unreachable() bool {
 	c := meta.FindStatusCondition(p.Status.Conditions, Ready)
-	return c != nil && c.Reason == peering.ReasonPeerUnreachable
+	return c != nil && c.Reason == declaration.ReasonPeerUnreachable
 }
 
 // problem returns why the cluster last failed to join the peer, or "".
 func (p *Peering) problem() string {
 	c := meta.FindStatusCondition(p.Status.Conditions, Ready)
-	if c == nil || (c.Reason != peering.ReasonConflict && c.Reason != peering.ReasonConnectFailed) {
+	if c == nil || (c.Reason != declaration.ReasonConflict && c.Reason != declaration.ReasonConnectFailed) {
 		return ""
 	}
 	return c.Message

@@ -5,21 +5,21 @@ import (
 	"reflect"
 	"testing"
 
-	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/declaration"
 )
 
 func TestStatusFor(t *testing.T) {
-	missing := peering.Standing{Reason: peering.ReasonSecretMissing, Message: "create it"}
+	missing := declaration.Standing{Reason: declaration.ReasonSecretMissing, Message: "create it"}
 	p := &Peering{}
 	for _, c := range []struct {
-		standing      peering.Standing
-		invalid       *peering.Standing
+		standing      declaration.Standing
+		invalid       *declaration.Standing
 		want, problem string
 	}{
 		{missing, &missing, "Ready=False/SecretMissing Accepted=False/SecretMissing Connected=False/SecretMissing ", ""},
-		{peering.Standing{Reason: peering.ReasonConflict, Message: "ID"}, nil, "Ready=False/Conflict Accepted=True/Accepted Connected=False/Conflict ", "ID"},
-		{peering.Standing{Reason: peering.ReasonConnected, PeerID: 2}, &missing, "Ready=True/Connected Accepted=False/SecretMissing Connected=True/Connected ", ""},
-		{peering.Standing{Reason: peering.ReasonPeerUnreachable, PeerID: 2}, nil, "Ready=False/PeerUnreachable Accepted=True/Accepted Connected=True/Connected ", ""},
+		{declaration.Standing{Reason: declaration.ReasonConflict, Message: "ID"}, nil, "Ready=False/Conflict Accepted=True/Accepted Connected=False/Conflict ", "ID"},
+		{declaration.Standing{Reason: declaration.ReasonConnected, PeerID: 2}, &missing, "Ready=True/Connected Accepted=False/SecretMissing Connected=True/Connected ", ""},
+		{declaration.Standing{Reason: declaration.ReasonPeerUnreachable, PeerID: 2}, nil, "Ready=False/PeerUnreachable Accepted=True/Accepted Connected=True/Connected ", ""},
 	} {
 		p.Generation++
 		p.Status = p.StatusFor(c.standing, c.invalid)
@@ -41,7 +41,7 @@ func TestStatusFor(t *testing.T) {
 
 func TestUncheckedStatusKeepsTheConnection(t *testing.T) {
 	p := &Peering{}
-	p.Status = p.StatusFor(peering.Standing{Reason: peering.ReasonConnected, PeerID: 2, PeerCA: "ab"}, nil)
+	p.Status = p.StatusFor(declaration.Standing{Reason: declaration.ReasonConnected, PeerID: 2, PeerCA: "ab"}, nil)
 	s := p.unchecked("no controller")
 	if ready := s.Conditions[0]; ready.Type != Ready || ready.Status != "Unknown" || *s.PeerCA != "ab" ||
 		!reflect.DeepEqual(s.Conditions[1:], p.Status.Conditions[1:]) || p.Status.Conditions[0].Status != "True" {

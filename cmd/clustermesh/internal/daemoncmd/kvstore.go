@@ -14,9 +14,12 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/spf13/cobra"
+
 	"causeway/agent/host/hostgroup"
 	"causeway/clustermesh/ca/nodecreds"
-	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/castore"
+	"causeway/clustermesh/peering/peerstore"
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/identity/pki"
 	"causeway/internal/ifaddr"
@@ -24,8 +27,6 @@ import (
 	"causeway/k8s/etcdkeeper"
 	"causeway/k8s/etcdkeeper/plan"
 	"causeway/kvstore/etcd"
-
-	"github.com/spf13/cobra"
 )
 
 // NewKVStoreCommand returns "clustermesh kvstore", which runs a cluster's etcd.
@@ -117,7 +118,7 @@ etcd is down, agents use their last known state.`,
 			_ = setTimerSlack(agentTimerSlack) // It only saves CPU.
 			certs.holder.inKubernetes = podsOf != ""
 			cfg.Confinement = nodecreds.Rules{Cluster: certs.cluster}
-			cfg.Filter = peering.ReadFilter{Cluster: certs.cluster}
+			cfg.Filter = peerstore.ReadFilter{Cluster: certs.cluster}
 			cfg.Limited = func(user string) bool { _, peer := pki.ClusterOf(user); return peer }
 			ready := func(addr net.Addr) {
 				fmt.Fprintf(cmd.OutOrStdout(), "kvstore: ready, serving %s from %s\n", addr, cfg.DataDir)
@@ -254,7 +255,7 @@ common name "agent".`,
 			if err != nil {
 				return err
 			}
-			root, err := peering.RootConfig(endpoints, ca, time.Now())
+			root, err := castore.RootConfig(endpoints, ca, time.Now())
 			if err != nil {
 				return err
 			}

@@ -11,12 +11,12 @@ import (
 	"slices"
 	"time"
 
-	"causeway/clustermesh/peering"
+	"golang.org/x/sync/errgroup"
+
+	"causeway/clustermesh/peering/castore"
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/identity/pki"
 	"causeway/kvstore/etcd"
-
-	"golang.org/x/sync/errgroup"
 )
 
 // certsInterval is how often the certificates are checked. It is short because a
@@ -54,7 +54,7 @@ func (c *etcdCerts) serve(ctx context.Context, cfg etcd.ServerConfig, ready func
 	cfg.CertFile = filepath.Join(c.dir, pki.FileServer+".crt")
 	cfg.KeyFile = filepath.Join(c.dir, pki.FileServer+".key")
 	if ca != nil {
-		cfg.Root = func(members []string) (etcd.Config, error) { return peering.RootConfig(members, ca, c.now()) }
+		cfg.Root = func(members []string) (etcd.Config, error) { return castore.RootConfig(members, ca, c.now()) }
 	}
 	addresses := make(chan net.Addr, 1)
 	cfg.Ready = func(addr net.Addr) { addresses <- addr }
@@ -113,7 +113,7 @@ func (c *etcdCerts) prepare(ctx context.Context, addr net.Addr, ca *pki.Authorit
 	if err != nil {
 		return err
 	}
-	root, err := peering.RootConfig([]string{endpoint}, ca, c.now())
+	root, err := castore.RootConfig([]string{endpoint}, ca, c.now())
 	if err != nil {
 		return err
 	}

@@ -14,10 +14,14 @@ import (
 	"path/filepath"
 	"strconv"
 
+	"github.com/spf13/pflag"
+	"golang.org/x/sync/errgroup"
+
 	"causeway/agent/host/hostgroup"
 	"causeway/clustermesh/ca/caholder"
 	"causeway/clustermesh/ca/nodecreds"
 	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/castore"
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/identity/nodeapi"
 	"causeway/identity/pki"
@@ -27,9 +31,6 @@ import (
 	"causeway/kvstore"
 	"causeway/kvstore/etcd"
 	"causeway/observe/api"
-
-	"github.com/spf13/pflag"
-	"golang.org/x/sync/errgroup"
 )
 
 // holderFlags configure "clustermesh kvstore" as the CA holder of nodes that do not
@@ -159,7 +160,7 @@ func prepareShared(ctx context.Context, root etcd.Config, ca *pki.Authority, may
 		return errors.New(
 			"kvstore: this cluster's nodes have their own credentials: run clustermesh kvstore with --node-credentials")
 	}
-	if err := peering.PrepareStore(ctx, root, ca); err != nil || !mayRevert || mode == api.CredentialsShared {
+	if err := castore.PrepareStore(ctx, root, ca); err != nil || !mayRevert || mode == api.CredentialsShared {
 		return err
 	}
 	return store.Delete(ctx, nodecreds.ModeKey)

@@ -11,7 +11,7 @@ import (
 	"path/filepath"
 
 	"causeway/clustermesh/ca/nodecreds"
-	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/peerstore"
 	"causeway/identity/pki"
 	"causeway/internal/atomicfile"
 	"causeway/kvstore/etcd"
@@ -20,7 +20,7 @@ import (
 // peerListFile, in the --pki directory, has the names of the cluster's peers.
 const peerListFile = "peers.json"
 
-// keepPeerList runs a [peering.PeerList] until ctx ends. In Kubernetes the controller
+// keepPeerList runs a [peerstore.PeerList] until ctx ends. In Kubernetes the controller
 // does that, because etcd's directory does not outlive its pod.
 func (c *etcdCerts) keepPeerList(ctx context.Context, addr net.Addr, ca *pki.Authority) error {
 	if ca == nil || c.holder.inKubernetes {
@@ -41,7 +41,7 @@ func (c *etcdCerts) keepPeerList(ctx context.Context, addr net.Addr, ca *pki.Aut
 	defer store.Close()
 
 	file := filepath.Join(c.dir, peerListFile)
-	list := peering.PeerList{
+	list := peerstore.PeerList{
 		Store: store, Authority: ca, Log: log,
 		Load: func(context.Context) ([]byte, error) {
 			data, err := os.ReadFile(file)

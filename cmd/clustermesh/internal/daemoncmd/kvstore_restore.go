@@ -8,7 +8,8 @@ import (
 	"path/filepath"
 	"slices"
 
-	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/castore"
+	"causeway/clustermesh/peering/records"
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/render"
 	"causeway/identity/pki"
@@ -19,7 +20,7 @@ import (
 // skipPeers removes the records of the named peers from a backup.
 func skipPeers(b *api.Backup, names []string) error {
 	for _, name := range slices.Compact(slices.Sorted(slices.Values(names))) {
-		i := slices.IndexFunc(b.Entries, func(e api.BackupEntry) bool { return e.Key == peering.PeerKey(name) })
+		i := slices.IndexFunc(b.Entries, func(e api.BackupEntry) bool { return e.Key == records.PeerKey(name) })
 		if i < 0 {
 			return cli.UsageError("--skip-peer: the backup has no peer %q; --list-peers shows its peers", name)
 		}
@@ -29,9 +30,9 @@ func skipPeers(b *api.Backup, names []string) error {
 }
 
 // backupPeers returns the peers that restoring a backup grants access.
-func backupPeers(b *api.Backup) (peers []peering.Peer) {
+func backupPeers(b *api.Backup) (peers []records.Peer) {
 	for _, e := range b.Entries {
-		if p, err := peering.DecodePeer(e.Key, e.Value); err == nil && p.State != peering.Left {
+		if p, err := records.DecodePeer(e.Key, e.Value); err == nil && p.State != records.Left {
 			peers = append(peers, p)
 		}
 	}
@@ -39,7 +40,7 @@ func backupPeers(b *api.Backup) (peers []peering.Peer) {
 }
 
 // withScope returns a peer's name and its scope.
-func withScope(p peering.Peer) string { return fmt.Sprintf("%s (%s)", p.Name(), p.Scope) }
+func withScope(p records.Peer) string { return fmt.Sprintf("%s (%s)", p.Name(), p.Scope) }
 
 // listBackupPeers keeps the scopes out of a pipe, where scripts expect only names.
 func listBackupPeers(e *cli.Env, b *api.Backup) {
@@ -55,11 +56,11 @@ func listBackupPeers(e *cli.Env, b *api.Backup) {
 
 // extractCA writes a backup's CA to a directory that has none.
 func extractCA(e *cli.Env, b *api.Backup, dir string) error {
-	i := slices.IndexFunc(b.Entries, func(e api.BackupEntry) bool { return e.Key == peering.AuthorityKey })
+	i := slices.IndexFunc(b.Entries, func(e api.BackupEntry) bool { return e.Key == castore.Key })
 	if i < 0 {
 		return errors.New("the backup contains no CA")
 	}
-	ca, err := peering.DecodeAuthority(b.Entries[i].Value)
+	ca, err := castore.Decode(b.Entries[i].Value)
 	if err != nil {
 		return fmt.Errorf("the backup is damaged: %w", err)
 	}

@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/castore"
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/identity/pki"
 	"causeway/internal/dev/testenv/port"
@@ -79,11 +79,11 @@ func TestKVStoreWithItsOwnCertificates(t *testing.T) {
 		server := s.dial(pki.FileServer)
 		defer agent.Close()
 		defer server.Close()
-		entry, err := agent.Get(ctx, peering.AuthorityKey)
+		entry, err := agent.Get(ctx, castore.Key)
 		if err != nil {
 			t.Fatal(err)
 		}
-		stored, err := peering.DecodeAuthority(entry.Value)
+		stored, err := castore.Decode(entry.Value)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -119,7 +119,7 @@ func TestKVStoreWithItsOwnCertificates(t *testing.T) {
 	if err := pki.WriteFiles(s.file("ca.crt"), s.file("ca.key"), pki.Pair{Cert: other.CertPEM(), Key: other.KeyPEM()}); err != nil {
 		t.Fatal(err)
 	}
-	if err := s.run(func() { t.Error("ready with another CA") }); !errors.Is(err, peering.ErrOtherAuthority) {
+	if err := s.run(func() { t.Error("ready with another CA") }); !errors.Is(err, castore.ErrOtherAuthority) {
 		t.Errorf("another CA: %v", err)
 	}
 	if strings.Contains(s.log.String(), string(before[30:60])) {
@@ -178,7 +178,7 @@ func TestKVStoreInit(t *testing.T) {
 	if _, err := server.Get(ctx, kvstore.Prefix+"x"); !errors.Is(err, kvstore.ErrDenied) {
 		t.Errorf("a certificate without a user: %v", err)
 	}
-	if _, err := agent.Get(ctx, peering.AuthorityKey); err != nil {
+	if _, err := agent.Get(ctx, castore.Key); err != nil {
 		t.Error(err)
 	}
 	if err := os.Chmod(s.file("ca.key"), 0o644); err != nil {

@@ -8,16 +8,17 @@ import (
 	"strings"
 	"time"
 
-	"causeway/clustermesh/peering"
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"causeway/clustermesh/peering/castore"
+	"causeway/clustermesh/peering/records"
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/render"
 	"causeway/identity/pki"
 	"causeway/k8s/install"
 	"causeway/k8s/remote"
 	"causeway/observe/api"
-
-	"github.com/spf13/cobra"
-	"github.com/spf13/pflag"
 )
 
 // checkNoPeers rejects a new CA while peers are connected, because it would
@@ -37,7 +38,7 @@ func (i *installFlags) checkNoPeers(ctx context.Context) error {
 	}
 	var steps []string
 	for _, p := range peers {
-		command := peering.DisconnectCommand(render.Printable(p.Name), p.Declared)
+		command := records.DisconnectCommand(render.Printable(p.Name), p.Declared)
 		steps = append(steps, fmt.Sprintf("%s --context %s", command, cli.ContextArg(i.kube.Context)))
 	}
 	if len(steps) > 0 {
@@ -88,7 +89,7 @@ func (i *installFlags) replaceCA(ctx context.Context, c *install.Cluster, o inst
 		return err
 	}
 	defer agent.Close()
-	entry := api.BackupEntry{Key: peering.AuthorityKey, Value: peering.EncodeAuthority(a)}
+	entry := api.BackupEntry{Key: castore.Key, Value: castore.Encode(a)}
 	if _, err := agent.Restore(ctx, &api.Backup{Version: api.BackupVersion, Cluster: o.ClusterName, Entries: []api.BackupEntry{entry}}, true); err != nil {
 		return fmt.Errorf("write the new CA to etcd: %w", err)
 	}

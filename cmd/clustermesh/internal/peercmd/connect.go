@@ -10,12 +10,12 @@ import (
 	"strings"
 	"time"
 
-	"causeway/clustermesh/peering"
+	"github.com/spf13/cobra"
+
+	"causeway/clustermesh/peering/records"
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/render"
 	"causeway/observe/api"
-
-	"github.com/spf13/cobra"
 )
 
 // connector implements the connect command.
@@ -101,10 +101,10 @@ Exit codes:
 			if timeout <= 0 {
 				return cli.UsageError("--timeout %s: must be positive, such as 60s", timeout)
 			}
-			if err := peering.PathChoice(req.Path).Check(); err != nil {
+			if err := records.PathChoice(req.Path).Check(); err != nil {
 				return cli.UsageError("--path: %v", err)
 			}
-			if req.Path == string(peering.ChooseAuto) {
+			if req.Path == string(records.ChooseAuto) {
 				req.Path = "" // Manifests omit the default.
 			}
 			if req.Widen && manifests.wanted() {
@@ -139,7 +139,7 @@ Exit codes:
 	cmd.Flags().BoolVar(&req.Widen, widenFlag, false, "lift the scope and disconnects of earlier connections")
 	scopeFlags(cmd, &req.Scope)
 	introduceFlag(cmd, &req.Introduce, "connect to each other's peers too, if the token agrees (default with --to)")
-	cmd.Flags().StringVar(&req.Path, "path", string(peering.ChooseAuto), "force a `PATH`: direct, public, transit, transit-udp or transit-tcp")
+	cmd.Flags().StringVar(&req.Path, "path", string(records.ChooseAuto), "force a `PATH`: direct, public, transit, transit-udp or transit-tcp")
 	_ = cmd.RegisterFlagCompletionFunc("path", cobra.FixedCompletions(pathChoices(), cobra.ShellCompDirectiveNoFileComp)) // The flag exists.
 	cmd.Flags().StringVar(&req.Via, "via", "", "connect through the `HUB`, a transit peer of both clusters")
 	cmd.Flags().DurationVar(&timeout, "timeout", 5*time.Minute, "time to wait before rolling back")
@@ -147,7 +147,7 @@ Exit codes:
 }
 
 func pathChoices() (all []string) {
-	for _, c := range peering.PathChoices {
+	for _, c := range records.PathChoices {
 		all = append(all, string(c))
 	}
 	return all

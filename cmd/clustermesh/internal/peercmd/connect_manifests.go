@@ -8,13 +8,13 @@ import (
 	"os"
 	"path/filepath"
 
-	"causeway/clustermesh/peering"
+	"github.com/spf13/cobra"
+
+	"causeway/clustermesh/peering/records"
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/render"
 	"causeway/internal/atomicfile"
 	"causeway/k8s/install"
-
-	"github.com/spf13/cobra"
 )
 
 // manifestFlags make connect print Peering resources instead of connecting.
@@ -57,7 +57,7 @@ func (cn connector) printPeerings(ctx context.Context, m manifestFlags, k kubeCo
 		return cli.UsageError("--dry-run only supports -o yaml")
 	}
 	for i, name := range []string{k.Context, k.to} {
-		m.ends[i].Path = peering.PathChoice(m.path)
+		m.ends[i].Path = records.PathChoice(m.path)
 		m.ends[i].Via = m.via
 		flags := cli.KubeFlags{Kubeconfig: k.Kubeconfig, Context: name, Namespace: k.Namespace}
 		if err := completeEnd(ctx, &m.ends[i], flags); err != nil {

@@ -12,16 +12,16 @@ import (
 	"strings"
 	"time"
 
+	"github.com/spf13/cobra"
+	"sigs.k8s.io/yaml"
+
 	"causeway/agent"
 	"causeway/agent/host/hostgroup"
-	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/records"
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/render"
 	"causeway/internal/upgrade"
 	"causeway/observe/api"
-
-	"github.com/spf13/cobra"
-	"sigs.k8s.io/yaml"
 )
 
 const joinConnectTimeout = 5 * time.Minute
@@ -113,7 +113,7 @@ func (f *joinFlags) join(cmd *cobra.Command, e *cli.Env) error {
 	cn := connector{&e.Console}
 	req := f.request
 	defaultImport(cmd, &req.Scope, "import")
-	if err := peering.PathChoice(req.Path).Check(); err != nil {
+	if err := records.PathChoice(req.Path).Check(); err != nil {
 		return cli.UsageError("--path: %v", err)
 	}
 	if req.Token, err = cn.tokenArgument(cmd.Context(), []string{"-"}); err != nil {

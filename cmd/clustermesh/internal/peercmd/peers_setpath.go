@@ -6,12 +6,12 @@ import (
 	"fmt"
 	"iter"
 
-	"causeway/clustermesh/peering"
+	"github.com/spf13/cobra"
+
+	"causeway/clustermesh/peering/records"
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/render"
 	"causeway/observe/api"
-
-	"github.com/spf13/cobra"
 )
 
 func newSetPathCommand(e *cli.Env) *cobra.Command {
@@ -56,7 +56,7 @@ Exit codes:
 			if len(args) != 2 || args[1] == "" {
 				return cli.UsageError("specify a peer and a path, such as: clustermesh peers set-path west transit-tcp")
 			}
-			if err := peering.PathChoice(args[1]).Check(); err != nil {
+			if err := records.PathChoice(args[1]).Check(); err != nil {
 				return cli.UsageError("%v", err)
 			}
 			return nil

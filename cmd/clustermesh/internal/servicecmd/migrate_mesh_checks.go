@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/records"
 	"causeway/cmd/clustermesh/internal/render"
 	"causeway/identity"
 	"causeway/observe/api"
@@ -125,7 +125,7 @@ func (c *meshCluster) checkPeer(name string) error {
 	if i < 0 {
 		return fmt.Errorf("%s is a peer only in ClusterMesh: run the command with --install and both contexts", name)
 	}
-	if p := c.status.Peers[i]; p.State != string(peering.Connected) {
+	if p := c.status.Peers[i]; p.State != string(records.Connected) {
 		return fmt.Errorf("peer %s is %s: see \"clustermesh troubleshoot\"", name, p.State)
 	}
 	return nil
