@@ -23,11 +23,13 @@ import (
 
 const (
 	hostGuardTable = "causeway-host"
-	forwarding4    = "ipv4/ip_forward"
 	// exemptMark follows the recorded setting of an interface that an administrator has
 	// exempted from a router's forwarding.
 	exemptMark = "!"
 )
+
+// forwarding4 makes the host route IPv4 on all interfaces.
+const forwarding4 = "ipv4/ip_forward"
 
 // ownLinkPrefixes begin the names of pods' and forwarders' interfaces, and of the tunnels.
 var ownLinkPrefixes = []string{"cw", "causeway"}
@@ -60,7 +62,14 @@ type HostGuard struct {
 	cfg   HostGuardConfig
 	netns *namespace
 	// enabled lists the forwarding sysctls that were off before Causeway set them.
-	enabled []string
+	enabled []enabledSetting
+}
+
+// enabledSetting is a forwarding sysctl that Causeway has turned on.
+type enabledSetting struct {
+	path string
+	// exempt is true if an administrator had turned it off on a host that routes.
+	exempt bool
 }
 
 // NewHostGuard returns a HostGuard for the calling thread's network namespace. Call Ensure
@@ -76,9 +85,34 @@ func NewHostGuard(cfg HostGuardConfig) (*HostGuard, error) {
 // Config returns the guard's configuration.
 func (g *HostGuard) Config() HostGuardConfig { return g.cfg }
 
-func readEnabled(file string) []string {
+func readEnabled(file string) (all []enabledSetting) {
 	text, _ := os.ReadFile(file) // It is missing after a boot.
-	return strings.Fields(string(text))
+	for line := range strings.FieldsSeq(string(text)) {
+		path, exempt := strings.CutSuffix(line, exemptMark)
+		all = append(all, enabledSetting{path: path, exempt: exempt})
+	}
+	return all
+}
+
+func writeEnabled(file string, all []enabledSetting) error {
+	var lines []string
+	for _, s := range all {
+		line := s.path
+		if s.exempt {
+			line += exemptMark
+		}
+		lines = append(lines, line)
+	}
+	return atomicfile.Write(file, []byte(strings.Join(lines, "\n")), 0o600)
+}
+
+// saved returns the record of a sysctl, if Causeway has enabled it.
+func (g *HostGuard) saved(path string) (_ enabledSetting, found bool) {
+	i := slices.IndexFunc(g.enabled, func(s enabledSetting) bool { return s.path == path })
+	if i < 0 {
+		return enabledSetting{}, false
+	}
+	return g.enabled[i], true
 }
 
 // Close releases the namespace handle. The rules remain.
@@ -156,29 +190,34 @@ func (g *HostGuard) missingSettings(links []netlink.Link) (missing []setting, er
 
 // record saves the settings that are about to be enabled, and forgets deleted interfaces.
 func (g *HostGuard) record(missing []setting, links []netlink.Link) error {
-	var enabled []string
-	hostRoutes := isSet(setting{forwarding4, "1"})
-	add := func(s setting) {
-		isMissing := slices.Contains(missing, s)
-		switch {
-		case isMissing && hostRoutes && s.path != forwarding6, !isMissing && slices.Contains(g.enabled, s.path+exemptMark):
-			enabled = append(enabled, s.path+exemptMark)
-		case isMissing, slices.Contains(g.enabled, s.path):
-			enabled = append(enabled, s.path)
+	settings := []setting{{forwarding6, "1"}}
+	for _, link := range links {
+		if name := link.Attrs().Name; !isOwnLink(name) {
+			settings = append(settings, forwardingOn(name))
 		}
 	}
 
-	add(setting{forwarding6, "1"})
-	for _, link := range links {
-		if name := link.Attrs().Name; !isOwnLink(name) {
-			add(forwardingOn(name))
+	var enabled []enabledSetting
+	hostRoutes := isSet(setting{forwarding4, "1"})
+	for _, s := range settings {
+		isOff := slices.Contains(missing, s)
+		saved, wasEnabled := g.saved(s.path)
+		if !isOff && !wasEnabled {
+			continue // It is on by the host's own choice, or is not needed.
 		}
+
+		// ip_forward turns on every interface, so one that is off on a router was turned
+		// off by an administrator. IPv6 has only the global setting.
+		optedOut := isOff && hostRoutes && s.path != forwarding6
+		stillExempt := !isOff && saved.exempt
+		enabled = append(enabled, enabledSetting{path: s.path, exempt: optedOut || stillExempt})
 	}
+
 	if slices.Equal(enabled, g.enabled) {
 		return nil
 	}
 
-	if err := atomicfile.Write(g.cfg.File, []byte(strings.Join(enabled, "\n")), 0o600); err != nil {
+	if err := writeEnabled(g.cfg.File, enabled); err != nil {
 		return fmt.Errorf("record the host's forwarding settings: %w", err)
 	}
 	g.enabled = enabled
@@ -186,11 +225,12 @@ func (g *HostGuard) record(missing []setting, links []netlink.Link) error {
 }
 
 func (g *HostGuard) describe(links []netlink.Link) hostRouting {
-	h := hostRouting{routes4: isSet(setting{forwarding4, "1"}), borrowed6: slices.Contains(g.enabled, forwarding6)}
+	_, borrowed6 := g.saved(forwarding6)
+	h := hostRouting{routes4: isSet(setting{forwarding4, "1"}), borrowed6: borrowed6}
 	for _, link := range links {
 		attrs := link.Attrs()
-		path := forwardingOn(attrs.Name).path
-		if slices.Contains(g.enabled, path+exemptMark) || (!h.routes4 && slices.Contains(g.enabled, path)) {
+		saved, borrowed := g.saved(forwardingOn(attrs.Name).path)
+		if saved.exempt || (borrowed && !h.routes4) {
 			h.borrowed4 = append(h.borrowed4, attrs.Name)
 		}
 
@@ -218,13 +258,12 @@ func bridgesALAN(bridge netlink.Link, links []netlink.Link) bool {
 func RemoveHostGuard(file string) (err error) {
 	hostRoutes := isSet(setting{forwarding4, "1"})
 	for _, entry := range readEnabled(file) {
-		path, exempt := strings.CutSuffix(entry, exemptMark)
-		needed := hostRoutes && !exempt
-		if path == forwarding6 {
+		needed := hostRoutes && !entry.exempt
+		if entry.path == forwarding6 {
 			needed = guestsUseIPv6()
 		}
 
-		if off := (setting{path, "0"}); !needed && !isSet(off) {
+		if off := (setting{entry.path, "0"}); !needed && !isSet(off) {
 			err = errors.Join(err, setSysctl(off.path, off.value))
 		}
 	}

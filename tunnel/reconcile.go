@@ -15,10 +15,16 @@ const (
 	minPollInterval  = 20 * time.Millisecond
 	maxPollInterval  = 500 * time.Millisecond
 	idlePollInterval = 3 * time.Second
-	pollTimeDivisor  = 20 // polling takes at most 1/pollTimeDivisor of the time
-	checkInterval    = 3 * time.Second
-	minCheckInterval = 50 * time.Millisecond // between full checks after a netlink event
 )
+
+// pollTimeDivisor limits polling to 1/pollTimeDivisor of the time.
+const pollTimeDivisor = 20
+
+// checkInterval is the time between full checks without an event.
+const checkInterval = 3 * time.Second
+
+// minCheckInterval is the least time between full checks after a netlink event.
+const minCheckInterval = 50 * time.Millisecond
 
 // pollSchedule schedules the polls of a device.
 type pollSchedule struct {

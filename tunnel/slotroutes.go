@@ -17,8 +17,6 @@ import (
 // Policy routing for tunnel addresses. Packets from a tunnel address use the
 // slot's table, which routes them into WireGuard or rejects them.
 const (
-	rulePriority = 77
-	slotTable    = 0xca00 // plus the slot number
 	// unreachableMetric gives the default route the lowest priority in its
 	// table. It is explicit because IPv6 routes always have a metric.
 	unreachableMetric = 4096
@@ -26,6 +24,12 @@ const (
 	// they match the route with the small MTU.
 	smallTOS = 0x10
 )
+
+// rulePriority is the priority of Causeway's routing rules.
+const rulePriority = 77
+
+// slotTable plus a WireGuard slot's number is its routing table.
+const slotTable = 0xca00
 
 // slotRoute identifies a route in a slot's table.
 type slotRoute struct {
