@@ -22,7 +22,8 @@ import (
 	"causeway/agent/internal/wallclock"
 	"causeway/clustermesh/ca/nodecreds"
 	"causeway/clustermesh/table"
-	"causeway/tunnel"
+	"causeway/tunnel/underlay"
+	"causeway/tunnel/upkeep"
 )
 
 // ClockOffsetEnv names an environment variable that offsets the agent's clock by
@@ -35,11 +36,11 @@ const ClockOffsetEnv = wallclock.OffsetEnv
 func Run(ctx context.Context, cfg Config, log *slog.Logger) error {
 	for {
 		err := runOnce(ctx, cfg, log)
-		if !errors.Is(err, tunnel.ErrMoved) && !errors.Is(err, nodecreds.ErrChanged) {
+		if !errors.Is(err, upkeep.ErrMoved) && !errors.Is(err, nodecreds.ErrChanged) {
 			return err
 		}
 		log.Warn("restarting the agent; pod traffic is not affected", "reason", err)
-		if err := tunnel.AwaitAddress(ctx, cfg.Node.Address); err != nil {
+		if err := underlay.AwaitAddress(ctx, cfg.Node.Address); err != nil {
 			return err
 		}
 	}

@@ -9,13 +9,13 @@ import (
 	"causeway/clustermesh/peering/addressplan"
 	"causeway/identity"
 	"causeway/observe/api"
-	"causeway/tunnel"
+	"causeway/tunnel/underlay"
 )
 
 // networks returns the networks that an alias must not hide: the nodes of all
 // clusters, this node's routes, and masquerade.exclude.
 func (p *peeringPart) networks() (all []addressplan.Network, err error) {
-	routes, err := tunnel.ForeignHops()
+	routes, err := underlay.ForeignHops()
 	if err != nil {
 		return nil, err
 	}
@@ -82,7 +82,7 @@ func (p *peeringPart) networksToAvoid() ([]addressplan.Network, error) {
 }
 
 func interfaces() (peers.Interfaces, error) {
-	subnets, filtered, err := tunnel.InterfaceNetworks()
+	subnets, filtered, err := underlay.InterfaceNetworks()
 	return peers.Interfaces{Subnets: subnets, Filtered: filtered}, err
 }
 

@@ -10,7 +10,7 @@ import (
 	"causeway/datapath/bigtcp"
 	"causeway/identity"
 	"causeway/observe/api"
-	"causeway/tunnel"
+	"causeway/tunnel/upkeep"
 )
 
 // bigTCPPart keeps the GSO and GRO limits of the node's and the pods' interfaces.
@@ -45,7 +45,7 @@ func (p *bigTCPPart) Start(_ context.Context, r *runner) error {
 	return nil
 }
 
-func (p *bigTCPPart) check(r *tunnel.Repairs) error {
+func (p *bigTCPPart) check(r *upkeep.Repairs) error {
 	if p.keeper.Idle() {
 		return nil
 	}

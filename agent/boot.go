@@ -20,7 +20,7 @@ import (
 	"causeway/internal/wait"
 	"causeway/k8s"
 	"causeway/observe/api"
-	"causeway/tunnel"
+	"causeway/tunnel/host"
 )
 
 const (
@@ -60,7 +60,7 @@ func (p *bootPart) Start(ctx context.Context, r *runner) (err error) {
 	// A node that cannot run the datapath must not get the plugin in its chain, and
 	// the installer must learn why without waiting for etcd.
 	if c.Kubernetes.InCluster {
-		if err := datapath.Check(tunnel.ProbeNftables); err != nil {
+		if err := datapath.Check(host.ProbeNftables); err != nil {
 			return err
 		}
 	}

@@ -19,7 +19,7 @@ import (
 	"causeway/internal/validate"
 	"causeway/lb"
 	"causeway/observe/api"
-	"causeway/tunnel"
+	"causeway/tunnel/wireguard"
 )
 
 // check validates the configuration before anything on the node is changed.
@@ -255,7 +255,7 @@ func (e EncryptionConfig) check() error {
 		return err
 	}
 	switch e.Kind {
-	case tunnel.KindAuto, tunnel.KindKernel, tunnel.KindUserspace:
+	case wireguard.KindAuto, wireguard.KindKernel, wireguard.KindUserspace:
 	default:
 		return fmt.Errorf("kind %q is not one of auto, kernel and userspace", e.Kind)
 	}

@@ -14,7 +14,10 @@ import (
 	"causeway/internal/cilium"
 	"causeway/lb"
 	"causeway/observe/api"
-	"causeway/tunnel"
+	"causeway/tunnel/underlay"
+	"causeway/tunnel/upkeep"
+	"causeway/tunnel/vxlan"
+	"causeway/tunnel/wireguard"
 )
 
 // ciliumDeviceName is the VXLAN device's name alongside Cilium, and the prefix of
@@ -55,7 +58,7 @@ func (p *ciliumPart) Start(_ context.Context, r *runner) (err error) {
 	if err := p.cfg.nameWireGuard(netip.Addr{}); err != nil {
 		return err
 	}
-	return tunnel.RemoveRenamed(p.vxlanName(), p.cfg.Encryption.DeviceName)
+	return underlay.RemoveRenamed(p.vxlanName(), p.cfg.Encryption.DeviceName)
 }
 
 // sharesPorts reports whether Causeway serves other clusters' pods at Cilium's node ports
@@ -66,7 +69,7 @@ func (p *ciliumPart) vxlanName() string {
 	if p.primary {
 		return ciliumDeviceName
 	}
-	return tunnel.DefaultName
+	return vxlan.DefaultName
 }
 
 // ciliumSigns is the evidence of Cilium on a node.
@@ -87,7 +90,7 @@ func (c *Config) findCilium() (signs ciliumSigns, netkit bool, err error) {
 	if !c.Cluster.Chained || c.CNIConfDir == "" {
 		return signs, false, nil
 	}
-	kinds, err := tunnel.InterfaceKinds()
+	kinds, err := underlay.InterfaceKinds()
 	if err != nil {
 		return signs, false, err
 	}
@@ -109,10 +112,10 @@ func (c *Config) findCilium() (signs ciliumSigns, netkit bool, err error) {
 
 func (c *Config) fitCilium(netkit bool) error {
 	e := &c.Encryption
-	if e.DeviceName == tunnel.DefaultWireGuardName {
+	if e.DeviceName == wireguard.DefaultName {
 		e.DeviceName = ciliumDeviceName
 	}
-	if slices.Equal(e.Ports, []uint16{tunnel.DefaultWireGuardPort, tunnel.DefaultWireGuardPort + 1}) {
+	if slices.Equal(e.Ports, []uint16{wireguard.DefaultPort, wireguard.DefaultPort + 1}) {
 		e.Ports = cilium.WireGuardPorts()
 	}
 	switch {
@@ -132,10 +135,10 @@ func (c *Config) fitCilium(netkit bool) error {
 }
 
 // watch restarts the agent when Cilium arrives, leaves or switches to netkit.
-func (p *ciliumPart) watch(*tunnel.Repairs) error {
+func (p *ciliumPart) watch(*upkeep.Repairs) error {
 	signs, netkit, err := p.cfg.findCilium()
 	if err == nil && (signs != p.ciliumSigns || (signs.primary && netkit)) {
-		return fmt.Errorf("%w: Cilium was added, removed or reconfigured", tunnel.ErrMoved)
+		return fmt.Errorf("%w: Cilium was added, removed or reconfigured", upkeep.ErrMoved)
 	}
 	return err
 }

@@ -6,7 +6,7 @@ import (
 
 	"causeway/clustermesh/table"
 	"causeway/observe/api"
-	"causeway/tunnel"
+	"causeway/tunnel/host"
 )
 
 // conntrackPart limits each pod's use of netfilter's conntrack, and reports it.
@@ -16,7 +16,7 @@ type conntrackPart struct {
 	tables   *table.Tables
 	firewall *firewallPart
 
-	guard *tunnel.ConntrackGuard
+	guard *host.ConntrackGuard
 }
 
 func (p *conntrackPart) Start(_ context.Context, r *runner) error {
@@ -28,7 +28,7 @@ func (p *conntrackPart) Start(_ context.Context, r *runner) error {
 	return nil
 }
 
-func (p *conntrackPart) drops() (tunnel.ConntrackDrops, error) {
+func (p *conntrackPart) drops() (host.ConntrackDrops, error) {
 	drops, err := p.firewall.rules.ConntrackDrops()
 	entries, ports, _ := p.guard.Usage()
 	drops.OverShare = entries.Rejected + ports.Rejected
@@ -43,7 +43,7 @@ func (p *conntrackPart) problems() []string {
 }
 
 func (p *conntrackPart) usage() (all []api.ResourceUsage) {
-	add := func(name string, u tunnel.ConntrackUsage) {
+	add := func(name string, u host.ConntrackUsage) {
 		all = append(all, api.ResourceUsage{
 			Name: name, Used: u.Used, Capacity: u.Capacity, Lost: u.Dropped + u.Rejected,
 			Heaviest: consumerName(p.tables, u.Heaviest), HeaviestUsed: u.HeaviestUsed,

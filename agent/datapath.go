@@ -12,7 +12,9 @@ import (
 	"causeway/identity"
 	"causeway/internal/memlimit"
 	"causeway/observe/api"
-	"causeway/tunnel"
+	"causeway/tunnel/host"
+	"causeway/tunnel/underlay"
+	"causeway/tunnel/vxlan"
 )
 
 // datapathPart creates the VXLAN device and loads the BPF programs, or adopts
@@ -25,14 +27,14 @@ type datapathPart struct {
 	nodeNumber *nodeNumberPart
 	underlay   *underlayPart
 
-	vxlan  tunnel.Config
-	device tunnel.Device
+	vxlan  vxlan.Config
+	device vxlan.Device
 	bpf    *datapath.Datapath
 	// origin and blackholes are all that the control plane needs of bpf.
 	origin     datapath.Origin
 	blackholes blackholeRoutes
 	// reached is nil in a simulation.
-	reached *tunnel.Reached
+	reached *underlay.Reached
 }
 
 // blackholeRoutes drop the packets to unknown addresses in the mesh's CIDRs.
@@ -43,7 +45,7 @@ type blackholeRoutes interface {
 
 func (p *datapathPart) Start(_ context.Context, r *runner) (err error) {
 	if !p.cfg.Kubernetes.InCluster { // Otherwise bootPart has checked.
-		if err := datapath.Check(tunnel.ProbeNftables); err != nil {
+		if err := datapath.Check(host.ProbeNftables); err != nil {
 			return err
 		}
 	}
@@ -53,11 +55,11 @@ func (p *datapathPart) Start(_ context.Context, r *runner) (err error) {
 		}
 	}
 	self := p.nodeNumber.self()
-	p.vxlan = tunnel.Config{
+	p.vxlan = vxlan.Config{
 		Name: p.cilium.vxlanName(), Port: p.cfg.Node.VXLANPort, MTU: p.underlay.mtu.Of(p.cfg.Encryption.Mode),
 		Address: p.cfg.Node.Address, Cluster: self.Cluster, IPv6: self.HasIPv6(), Guarded: p.cfg.Joined,
 	}
-	if p.device, err = tunnel.EnsureVXLAN(p.vxlan); err != nil {
+	if p.device, err = vxlan.Ensure(p.vxlan); err != nil {
 		return err
 	}
 	if p.bpf, err = datapath.Load(p.config(self)); err != nil {

@@ -3,7 +3,8 @@ package agent
 import (
 	"net/netip"
 
-	"causeway/tunnel"
+	"causeway/tunnel/underlay"
+	"causeway/tunnel/wireguard"
 )
 
 // By default, Calico takes a node's IP from the newest interface with a global address, but skips
@@ -16,7 +17,7 @@ func wireGuardName(configured string, links map[string]string, address netip.Add
 	exists := func(prefix string) bool { return links[prefix+"0"] != "" || links[prefix+"1"] != "" }
 
 	// A running device cannot be renamed without dropping traffic, so it stays until a reboot.
-	if configured != tunnel.DefaultWireGuardName || exists(configured) {
+	if configured != wireguard.DefaultName || exists(configured) {
 		return configured
 	}
 	if address.Is6() || exists(ciliumDeviceName) {
@@ -31,7 +32,7 @@ func (c *Config) nameWireGuard(address netip.Addr) error {
 		return nil
 	}
 
-	links, err := tunnel.InterfaceKinds()
+	links, err := underlay.InterfaceKinds()
 	if err != nil {
 		return err
 	}

@@ -14,8 +14,8 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/identity"
 	"causeway/observe/api"
-	"causeway/tunnel"
 	"causeway/tunnel/transit"
+	"causeway/tunnel/wireguard"
 )
 
 // encryptionPart manages WireGuard, and derives the tunnel to each node.
@@ -65,7 +65,7 @@ func (p *encryptionPart) Start(ctx context.Context, r *runner) error {
 		Tables: p.tables, Node: p.nodeNumber.self(), Mode: p.cfg.Encryption.Mode, MTU: p.underlay.mtu, Before: before,
 		Proofs: proofs, Every: every, Log: p.log,
 		Open: func(ctx context.Context) (tunnels.WireGuard, error) {
-			wg, err := tunnel.OpenWireGuard(ctx, cfg)
+			wg, err := wireguard.Open(ctx, cfg)
 			if err != nil {
 				return nil, err // avoid a nil *WireGuard in an interface
 			}
@@ -76,14 +76,14 @@ func (p *encryptionPart) Start(ctx context.Context, r *runner) error {
 		},
 		Publish:   func(ctx context.Context, keys []identity.TunnelKey) { p.node.own.SetTunnelKeys(ctx, keys) },
 		Published: p.keysArePublished, Opened: r.reconcilers.Prune,
-		Remove: func(ctx context.Context) error { return tunnel.RemoveWireGuard(ctx, cfg) },
+		Remove: func(ctx context.Context) error { return wireguard.RemoveWireGuard(ctx, cfg) },
 	})
 	p.ports = &tunnels.Ports{
 		Tables: p.tables, Cluster: p.cfg.Cluster.Name, Mode: p.cfg.Encryption.Mode, VXLAN: p.cfg.Node.VXLANPort,
 		Renew: p.enc.Renew,
 	}
 	p.ports.Status = p.enc.WireGuardStatus
-	if p.cfg.Encryption.Mode != identity.EncryptOff || tunnel.HasWireGuard(cfg) {
+	if p.cfg.Encryption.Mode != identity.EncryptOff || wireguard.HasWireGuard(cfg) {
 		p.enc.Open(ctx)
 	}
 	p.tunnels = tunnels.New(p.tables, p.enc)

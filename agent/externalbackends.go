@@ -7,7 +7,7 @@ import (
 
 	"causeway/agent/internal/external"
 	"causeway/internal/wait"
-	"causeway/tunnel"
+	"causeway/tunnel/host"
 )
 
 // externalBackendsPart forwards peers' traffic to backends outside the pod network.
@@ -25,7 +25,7 @@ func (p *externalBackendsPart) Start(_ context.Context, r *runner) error {
 	keeper := external.NewKeeper(external.Config{
 		Directory: p.node.external, Pods: p.pods.manager, HostPod: p.kubernetes.source.HostPod, Log: p.log,
 		Complete: func() bool { return p.store.channels.IsUsable(p.cfg.Cluster.ID) },
-		Probe:    tunnel.ProbeAsForwarder, Connections: tunnel.ForwardedConnections,
+		Probe:    host.ProbeAsForwarder, Connections: host.ForwardedConnections,
 	})
 	r.api.NotForwarded = keeper.Problems
 	if p.kubernetes.source == nil {

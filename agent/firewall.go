@@ -12,7 +12,7 @@ import (
 	"causeway/agent/internal/pods"
 	"causeway/agent/internal/services"
 	"causeway/observe/api"
-	"causeway/tunnel"
+	"causeway/tunnel/host"
 )
 
 // firewallPart manages the nftables rules for pods.
@@ -22,29 +22,29 @@ type firewallPart struct {
 	nodeNumber *nodeNumberPart
 	datapath   *datapathPart
 
-	rules *tunnel.Firewall
+	rules *host.Firewall
 }
 
 // Start installs the rules before any pod is connected, so that no packet leaves
 // with an unroutable pod address. A failure does not stop the agent: the upkeep
 // retries and reports it.
 func (p *firewallPart) Start(_ context.Context, r *runner) (err error) {
-	cfg := tunnel.FirewallConfig{VXLANPort: p.cfg.Node.VXLANPort, NoMasquerade: !p.cfg.Masquerade.enabled()}
+	cfg := host.FirewallConfig{VXLANPort: p.cfg.Node.VXLANPort, NoMasquerade: !p.cfg.Masquerade.enabled()}
 	if !p.cfg.Cluster.Chained {
 		cfg.PodLinks, cfg.PodCIDRs, cfg.Exclude = pods.LinkPrefix, p.cfg.Node.PodCIDRs, p.cfg.unmasqueraded()
 	} else {
 		self := p.nodeNumber.self()
-		cfg.Chained = &tunnel.ChainedRules{
+		cfg.Chained = &host.ChainedRules{
 			Node: self.Address, Ports: append(slices.Clone(p.cfg.Encryption.Ports), p.cfg.Gossip.Port,
 				p.cfg.Gossip.MeshPort), Numbered: self.Numbered(),
 			Tunnel: p.datapath.device.Name, PodSides: self.PodSides(), Shadows: shadowCIDRs(p.cfg.Cluster.ServiceCIDRs),
 		}
-		if cfg.Chained.ENIMark, err = tunnel.PrimaryENIMark(self.Address); err != nil {
+		if cfg.Chained.ENIMark, err = host.PrimaryENIMark(self.Address); err != nil {
 			return err
 		}
 	}
-	cfg.PeerClients = &tunnel.PeerClientRules{Node: p.cfg.Node.Address, Tunnel: p.datapath.device.Name}
-	if p.rules, err = tunnel.NewFirewall(cfg); err != nil {
+	cfg.PeerClients = &host.PeerClientRules{Node: p.cfg.Node.Address, Tunnel: p.datapath.device.Name}
+	if p.rules, err = host.NewFirewall(cfg); err != nil {
 		return err
 	}
 	if err := p.rules.Ensure(); err != nil {

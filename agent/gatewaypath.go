@@ -15,7 +15,7 @@ import (
 	"causeway/k8s"
 	"causeway/lb/routing/served"
 	"causeway/observe/api"
-	"causeway/tunnel"
+	"causeway/tunnel/host"
 )
 
 // gatewayPathPart directs Gateways' addresses to the gateway proxy, and announces
@@ -35,7 +35,7 @@ type gatewayPathPart struct {
 	gatewayProxy *gatewayProxyPart `start:"later"`
 
 	path  *gatewaypath.Path
-	rules *tunnel.GatewayRules
+	rules *host.GatewayRules
 	// again is path.Again.
 	again func()
 	// The node announces only what no other can while the Node is excluded from
@@ -44,11 +44,11 @@ type gatewayPathPart struct {
 }
 
 func (p *gatewayPathPart) Start(_ context.Context, r *runner) error {
-	routes, err := tunnel.NewVirtualIPs(p.routes.locals)
+	routes, err := host.NewVirtualIPs(p.routes.locals)
 	if err != nil {
 		return err
 	}
-	p.rules, err = tunnel.NewGatewayRules(tunnel.GatewayRulesConfig{
+	p.rules, err = host.NewGatewayRules(host.GatewayRulesConfig{
 		Chained: p.cfg.Cluster.Chained, Tunnel: p.datapath.device.Name, PodLinks: pods.LinkPrefix,
 		NoMasquerade: !p.cfg.Masquerade.enabled(),
 	})
@@ -63,7 +63,7 @@ func (p *gatewayPathPart) Start(_ context.Context, r *runner) error {
 	}
 	p.excluded.Store(p.cfg.wasExcluded())
 	p.cordoned.Store(p.cfg.hasNodeMark(cordonedFile))
-	solicited := new(tunnel.Solicited)
+	solicited := new(host.Solicited)
 	p.path = gatewaypath.New(gatewaypath.Config{
 		Tables: p.tables, Node: p.node.info, Gateway: p.datapath.bpf.Gateway(), Log: p.log,
 		Routes: routes, Rules: p.rules, Solicited: solicited,

@@ -9,7 +9,8 @@ import (
 	"causeway/agent/host/hostdns"
 	"causeway/datapath"
 	"causeway/observe/api"
-	"causeway/tunnel"
+	"causeway/tunnel/host"
+	"causeway/tunnel/underlay"
 )
 
 // forwardingSuffix makes the name of the guard's file from that of the agent's socket.
@@ -22,7 +23,7 @@ type hostGuardPart struct {
 	underlay   *underlayPart
 
 	// guard is nil unless the host has joined.
-	guard *tunnel.HostGuard
+	guard *host.HostGuard
 }
 
 // Start fails without the rules, because the datapath would then open the host.
@@ -32,7 +33,7 @@ func (p *hostGuardPart) Start(context.Context, *runner) (err error) {
 	}
 
 	self := p.nodeNumber.self()
-	p.guard, err = tunnel.NewHostGuard(tunnel.HostGuardConfig{
+	p.guard, err = host.NewHostGuard(host.HostGuardConfig{
 		Underlay: p.underlay.index, IPv6: self.HasIPv6(), File: p.cfg.Socket + forwardingSuffix,
 		Internal: slices.Concat(p.cfg.Node.PodCIDRs, hostdns.InternalCIDRs()), Routed: p.cfg.routedToPods(),
 	})
@@ -47,7 +48,7 @@ func (p *hostGuardPart) Start(context.Context, *runner) (err error) {
 
 // enforceIn has the datapath's programs enforce the guard from now on.
 func (p *hostGuardPart) enforceIn(bpf *datapath.Datapath) error {
-	p.guard.Enforce = func(links []tunnel.GuardedLink) error {
+	p.guard.Enforce = func(links []host.GuardedLink) error {
 		cfg := p.guard.Config()
 		rules := datapath.HostGuard{Internal: cfg.Internal, Routed: cfg.Routed}
 		for _, link := range links {
@@ -81,5 +82,5 @@ func (c *Config) attachedNetworks() ([]netip.Prefix, error) {
 	if !c.Joined {
 		return nil, nil
 	}
-	return tunnel.AttachedNetworks()
+	return underlay.AttachedNetworks()
 }

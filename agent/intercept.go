@@ -14,7 +14,7 @@ import (
 	"causeway/identity"
 	"causeway/internal/wait"
 	"causeway/observe/api"
-	"causeway/tunnel"
+	"causeway/tunnel/underlay"
 )
 
 const (
@@ -88,7 +88,7 @@ func (p *interceptPart) Start(_ context.Context, r *runner) (err error) {
 		return err
 	}
 	r.Report(api.ProblemEncryption, p.keeper.Problems, func() []string {
-		kinds, _ := tunnel.InterfaceKinds() // The upkeep reports a failure of netlink.
+		kinds, _ := underlay.InterfaceKinds() // The upkeep reports a failure of netlink.
 		return intercept.Conflicts(slices.Sorted(maps.Keys(kinds)))
 	})
 	r.Go(p.keeper.Run, infallible(p.keeper.WatchNodes), infallible(p.publishOverlayIPs))

@@ -19,7 +19,7 @@ import (
 	"causeway/datapath/bigtcp"
 	"causeway/k8s/cni"
 	"causeway/observe/api"
-	"causeway/tunnel"
+	"causeway/tunnel/host"
 	"causeway/tunnel/transit"
 )
 
@@ -47,12 +47,12 @@ func LeaveNode() error {
 	if err := cni.RemoveNetworks(); err != nil {
 		return fmt.Errorf("remove the containers' networks: %w", err)
 	}
-	if err := tunnel.RemoveHostGuard(api.DefaultSocket + forwardingSuffix); err != nil {
+	if err := host.RemoveHostGuard(api.DefaultSocket + forwardingSuffix); err != nil {
 		return fmt.Errorf("restore the host's forwarding settings: %w", err)
 	}
 	// Routes and rules go first. Without the programs, they would keep the
 	// addresses of L7 Services from kube-proxy.
-	if err := errors.Join(tunnel.Remove(), datapath.Remove(defaultBPFFS), bigtcp.Remove()); err != nil {
+	if err := errors.Join(host.Remove(), datapath.Remove(defaultBPFFS), bigtcp.Remove()); err != nil {
 		return fmt.Errorf("remove Causeway's kernel state: %w", err)
 	}
 	// The transit process exits without its configuration.

@@ -18,7 +18,8 @@ import (
 	"causeway/internal/ports"
 	"causeway/internal/upgrade"
 	"causeway/observe/api"
-	"causeway/tunnel"
+	"causeway/tunnel/vxlan"
+	"causeway/tunnel/wireguard"
 )
 
 // LoadConfig reads and validates an agent configuration. It rejects unknown
@@ -71,7 +72,7 @@ func (c *Config) setDefaults() {
 	setDefault(&c.StateDir, defaultStateDir)
 	setDefault(&c.BPFFS, defaultBPFFS)
 	setDefault(&c.LogLevel, "info")
-	setDefault(&c.Node.VXLANPort, tunnel.DefaultPort)
+	setDefault(&c.Node.VXLANPort, vxlan.DefaultPort)
 	setDefault(&c.KVStore.CAFile, "/etc/causeway/pki/ca.crt")
 	setDefault(&c.KVStore.CertFile, "/etc/causeway/pki/agent.crt")
 	setDefault(&c.KVStore.KeyFile, "/etc/causeway/pki/agent.key")
@@ -82,12 +83,12 @@ func (c *Config) setDefaults() {
 		setDefault(&c.Encryption.Mode, identity.EncryptInterCluster)
 	}
 	setDefault(&c.Encryption.Mode, identity.EncryptAll)
-	setDefault(&c.Encryption.Kind, tunnel.KindAuto)
+	setDefault(&c.Encryption.Kind, wireguard.KindAuto)
 	setDefault(&c.Encryption.RotateEvery, "720h")
 	setDefault(&c.Encryption.Keepalive, "0")
-	setDefault(&c.Encryption.DeviceName, tunnel.DefaultWireGuardName)
+	setDefault(&c.Encryption.DeviceName, wireguard.DefaultName)
 	if len(c.Encryption.Ports) == 0 {
-		c.Encryption.Ports = []uint16{tunnel.DefaultWireGuardPort, tunnel.DefaultWireGuardPort + 1}
+		c.Encryption.Ports = []uint16{wireguard.DefaultPort, wireguard.DefaultPort + 1}
 	}
 	setDefault(&c.Gossip.Mesh, "causeway")
 	setDefault(&c.Gossip.Port, ports.Gossip)

@@ -14,7 +14,7 @@ import (
 	"causeway/datapath"
 	"causeway/identity"
 	"causeway/observe/api"
-	"causeway/tunnel"
+	"causeway/tunnel/underlay"
 )
 
 // probesPart probes the datapath to other nodes, to find blocked ports and path MTUs
@@ -110,7 +110,7 @@ func (p *probesPart) unlearnMTU(n identity.Node, timeout time.Duration) {
 		return
 	}
 
-	forgot, err := tunnel.RecheckPathMTU(to, timeout)
+	forgot, err := underlay.RecheckPathMTU(to, timeout)
 	if err != nil {
 		p.log.Debug("cannot recheck the kernel's path MTU, which expires by itself", "node", n.NodeName(), "error", err)
 	}

@@ -10,16 +10,16 @@ import (
 	"causeway/clustermesh/peering/addressplan"
 	"causeway/datapath/ciliummaps"
 	"causeway/identity"
-	"causeway/tunnel"
+	"causeway/tunnel/underlay"
 )
 
 const reachedFile = "reached.json"
 
 // newReached returns the node's memory of the addresses that no peer may take.
-func (p *datapathPart) newReached() *tunnel.Reached {
-	cfg := tunnel.ReachedConfig{Sockets: p.cfg.Joined, Remember: mayCollide, Log: p.log}
+func (p *datapathPart) newReached() *underlay.Reached {
+	cfg := underlay.ReachedConfig{Sockets: p.cfg.Joined, Remember: mayCollide, Log: p.log}
 	if p.cfg.Cluster.Standby {
-		return tunnel.NewReached(cfg) // Cilium's ClusterMesh reaches the very pods of future peers.
+		return underlay.NewReached(cfg) // Cilium's ClusterMesh reaches the very pods of future peers.
 	}
 
 	if p.cilium.primary {
@@ -33,7 +33,7 @@ func (p *datapathPart) newReached() *tunnel.Reached {
 			_ = statefile.Save(file, data) // It is retried, and the status reports a failure.
 		}
 	}
-	return tunnel.NewReached(cfg)
+	return underlay.NewReached(cfg)
 }
 
 // mayCollide reports whether a peer could get an address. A public CIDR always has an alias.

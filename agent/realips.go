@@ -9,7 +9,7 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/identity"
 	"causeway/observe/api"
-	"causeway/tunnel"
+	"causeway/tunnel/host"
 )
 
 // realIPsPart lets the host reach the real IPs of peers that are routed by address.
@@ -23,11 +23,11 @@ type realIPsPart struct {
 	node     *nodePart
 	handover *handoverPart
 
-	rules *tunnel.PeerNodeRules
+	rules *host.PeerNodeRules
 }
 
 func (p *realIPsPart) Start(_ context.Context, r *runner) (err error) {
-	if p.rules, err = tunnel.NewPeerNodeRules(p.cfg.Cluster.PodCIDRs); err != nil {
+	if p.rules, err = host.NewPeerNodeRules(p.cfg.Cluster.PodCIDRs); err != nil {
 		return err
 	}
 	keeper := &realips.Keeper{

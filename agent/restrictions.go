@@ -7,7 +7,7 @@ import (
 	"causeway/agent/internal/gateway/restricted"
 	"causeway/clustermesh/table"
 	"causeway/observe/api"
-	"causeway/tunnel"
+	"causeway/tunnel/host"
 )
 
 // restrictionsPart keeps traffic from bypassing the Services' access controls.
@@ -23,11 +23,11 @@ type restrictionsPart struct {
 	node        *nodePart
 	gatewayRows *gatewayRowsPart
 
-	rules *tunnel.RestrictedRules
+	rules *host.RestrictedRules
 }
 
 func (p *restrictionsPart) Start(_ context.Context, r *runner) (err error) {
-	if p.rules, err = tunnel.NewRestrictedRules(); err != nil {
+	if p.rules, err = host.NewRestrictedRules(); err != nil {
 		return err
 	}
 	keeper := restricted.New(restricted.Config{

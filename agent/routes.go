@@ -6,7 +6,7 @@ import (
 	"net/netip"
 
 	"causeway/identity"
-	"causeway/tunnel"
+	"causeway/tunnel/host"
 )
 
 // routesPart manages the node's routes into the mesh, and the service addresses on
@@ -16,8 +16,8 @@ type routesPart struct {
 	nodeNumber *nodeNumberPart
 	datapath   *datapathPart
 
-	kernel *tunnel.Routes
-	locals *tunnel.LocalAddresses
+	kernel *host.Routes
+	locals *host.LocalAddresses
 	// inheritedPods has the peers' real IPs that the previous agent has routed, until
 	// realIPsPart takes them.
 	inheritedPods map[netip.Addr]identity.ClusterID
@@ -26,7 +26,7 @@ type routesPart struct {
 func (p *routesPart) Start(context.Context, *runner) (err error) {
 	node := p.cfg.Node
 	self := p.nodeNumber.self()
-	if p.kernel, err = tunnel.NewRoutes(p.datapath.device, node.Address, node.OtherAddress); err != nil {
+	if p.kernel, err = host.NewRoutes(p.datapath.device, node.Address, node.OtherAddress); err != nil {
 		return err
 	}
 
@@ -35,7 +35,7 @@ func (p *routesPart) Start(context.Context, *runner) (err error) {
 		return errors.Join(err, p.kernel.Close())
 	}
 
-	if p.locals, err = tunnel.NewLocalAddresses(node.Address, self.PodSides()); err != nil {
+	if p.locals, err = host.NewLocalAddresses(node.Address, self.PodSides()); err != nil {
 		return errors.Join(err, p.kernel.Close())
 	}
 	return nil

@@ -13,7 +13,7 @@ import (
 	"causeway/identity"
 	"causeway/internal/cilium"
 	"causeway/lb"
-	"causeway/tunnel"
+	"causeway/tunnel/upkeep"
 )
 
 // servicesPart derives the frontends and targets that this node translates.
@@ -120,7 +120,7 @@ func (p *servicesPart) protectL7() {
 }
 
 // watch notices a kube-proxy in IPVS mode that starts after the agent.
-func (p *servicesPart) watch(*tunnel.Repairs) error {
+func (p *servicesPart) watch(*upkeep.Repairs) error {
 	if p.takesClusterIPs() {
 		p.balancer.EnableShadowL7()
 	}

@@ -8,7 +8,7 @@ import (
 
 	"causeway/internal/wait"
 	"causeway/observe/api"
-	"causeway/tunnel"
+	"causeway/tunnel/host"
 )
 
 // A shutdown waits at least until all clusters know of the drain, and at most so long that
@@ -45,7 +45,7 @@ func (p *shutdownPart) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 func (p *shutdownPart) openConnections() (open int) {
 	for _, ep := range p.pods.manager.Forwarders() {
-		n, _ := tunnel.ForwardedConnections(ep) // A broken forwarder has nothing to wait for.
+		n, _ := host.ForwardedConnections(ep) // A broken forwarder has nothing to wait for.
 		open += n
 	}
 	return open

@@ -11,8 +11,9 @@ import (
 
 	"causeway/agent/internal/tunnels"
 	"causeway/datapath"
-	"causeway/tunnel"
+	"causeway/tunnel/host"
 	"causeway/tunnel/transit"
+	"causeway/tunnel/underlay"
 )
 
 // underlayPart finds the interface between nodes, and derives the pod MTUs from it.
@@ -31,11 +32,11 @@ type underlayPart struct {
 func (p *underlayPart) Start(_ context.Context, r *runner) (err error) {
 	node := p.cfg.Node.Address
 	self := p.nodeNumber.self()
-	if p.index, p.linkMTU, err = tunnel.FindUnderlay(node); err != nil {
-		return cmp.Or(datapath.Check(tunnel.ProbeNftables), err) // report an unsupported machine first
+	if p.index, p.linkMTU, err = underlay.FindUnderlay(node); err != nil {
+		return cmp.Or(datapath.Check(host.ProbeNftables), err) // report an unsupported machine first
 	}
 	if other := p.cfg.Node.OtherAddress; other.IsValid() {
-		if _, _, err := tunnel.FindUnderlay(other); err != nil {
+		if _, _, err := underlay.FindUnderlay(other); err != nil {
 			p.log.Warn("ignoring the node's address in the other IP family", "address", other, "error", err)
 			p.cfg.Node.OtherAddress = netip.Addr{}
 		}
@@ -47,9 +48,9 @@ func (p *underlayPart) Start(_ context.Context, r *runner) (err error) {
 	}
 	// The setting overrides the uplinks, of which the narrowest may carry no traffic between nodes.
 	p.mtu.Underlay = min(p.linkMTU, cmp.Or(p.cfg.Node.MTU, wireMTU))
-	p.mtu.Plain = tunnel.PodMTU(p.mtu.Underlay, node)
-	p.mtu.Encrypted = tunnel.EncryptedPodMTU(p.mtu.Underlay, node, self.TunnelAddress(0))
-	p.mtu.Transit = tunnel.EncryptedPodMTU(p.mtu.Underlay-transit.Overhead, node, self.TunnelAddress(0))
+	p.mtu.Plain = underlay.PodMTU(p.mtu.Underlay, node)
+	p.mtu.Encrypted = underlay.EncryptedPodMTU(p.mtu.Underlay, node, self.TunnelAddress(0))
+	p.mtu.Transit = underlay.EncryptedPodMTU(p.mtu.Underlay-transit.Overhead, node, self.TunnelAddress(0))
 	r.Go(p.watchCarrier)
 	return nil
 }
@@ -76,7 +77,7 @@ const netlinkRetry = time.Second
 // only an optimization: packets flow without it.
 func (p *underlayPart) watchCarrier(ctx context.Context) error {
 	for {
-		err := tunnel.WatchCarrier(ctx, p.cfg.Node.Address)
+		err := underlay.WatchCarrier(ctx, p.cfg.Node.Address)
 		if err == nil {
 			return nil
 		}

@@ -7,7 +7,10 @@ import (
 
 	"causeway/internal/wait"
 	"causeway/observe/api"
-	"causeway/tunnel"
+	"causeway/tunnel/host"
+	"causeway/tunnel/underlay"
+	"causeway/tunnel/upkeep"
+	"causeway/tunnel/vxlan"
 )
 
 // upkeepPart repairs the kernel state that other programs may remove. WireGuard
@@ -26,22 +29,22 @@ type upkeepPart struct {
 	pods       *podsPart     `start:"later"`
 	services   *servicesPart `start:"later"`
 
-	checks *tunnel.Upkeep
+	checks *upkeep.Upkeep
 }
 
 // Start adds the checks in the order in which they run: an interface comes before
 // the routes that need it.
 func (p *upkeepPart) Start(_ context.Context, r *runner) (err error) {
-	if p.checks, err = tunnel.NewUpkeep(p.log); err != nil {
+	if p.checks, err = upkeep.New(p.log); err != nil {
 		return err
 	}
-	p.checks.Add(func(repairs *tunnel.Repairs) error { return p.pods.manager.KeepLinks(repairs.Do) })
-	p.checks.Add(tunnel.KeepUnderlay(p.cfg.Node.Address, p.underlay.index, p.underlay.linkMTU))
+	p.checks.Add(func(repairs *upkeep.Repairs) error { return p.pods.manager.KeepLinks(repairs.Do) })
+	p.checks.Add(underlay.KeepUnderlay(p.cfg.Node.Address, p.underlay.index, p.underlay.linkMTU))
 	if p.cfg.Cluster.Chained {
 		p.checks.Add(p.vxlanPort.watch)
 		p.checks.Add(p.cilium.watch)
 	}
-	p.checks.Add(func(r *tunnel.Repairs) error { return p.services.watch(r) })
+	p.checks.Add(func(r *upkeep.Repairs) error { return p.services.watch(r) })
 	if guard := p.hostGuard.guard; guard != nil {
 		if err := p.hostGuard.enforceIn(p.datapath.bpf); err != nil {
 			return errors.Join(err, p.Close())
@@ -49,13 +52,13 @@ func (p *upkeepPart) Start(_ context.Context, r *runner) (err error) {
 		p.checks.Add(guard.Keep)
 	}
 	device := p.datapath.device
-	p.checks.Add(tunnel.NewVXLANKeeper(p.datapath.vxlan, device, p.datapath.bpf.AttachTunnel).Keep)
+	p.checks.Add(vxlan.NewKeeper(p.datapath.vxlan, device, p.datapath.bpf.AttachTunnel).Keep)
 	if self := p.nodeNumber.self(); self.Chained {
 		// Apply it now, or the first pass would count it as a repair.
-		if err := tunnel.PrepareForProxies(device, self.HasIPv6()); err != nil {
+		if err := host.PrepareForProxies(device, self.HasIPv6()); err != nil {
 			return errors.Join(err, p.Close())
 		}
-		p.checks.Add(tunnel.KeepForProxies(device, self.HasIPv6()))
+		p.checks.Add(host.KeepForProxies(device, self.HasIPv6()))
 	}
 	p.checks.Add(p.routes.kernel.Keep)
 	p.checks.Add(p.routes.locals.Keep)
@@ -73,7 +76,7 @@ func (p *upkeepPart) Close() error { return p.checks.Close() }
 func (p *upkeepPart) run(ctx context.Context) error {
 	for {
 		err := p.checks.Run(ctx)
-		if err == nil || errors.Is(err, tunnel.ErrMoved) {
+		if err == nil || errors.Is(err, upkeep.ErrMoved) {
 			return err
 		}
 		p.log.Warn("repair of externally removed state was interrupted; will retry", "error", err)

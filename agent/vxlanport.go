@@ -8,7 +8,8 @@ import (
 
 	"causeway/agent/internal/portconflict"
 	"causeway/datapath"
-	"causeway/tunnel"
+	"causeway/tunnel/upkeep"
+	"causeway/tunnel/vxlan"
 )
 
 // vxlanPortPart leaves the VXLAN port to the primary CNI plugin, if that needs it.
@@ -23,7 +24,7 @@ func (p *vxlanPortPart) Start(context.Context, *runner) error {
 	if !p.cfg.Cluster.Chained {
 		return nil
 	}
-	devices, err := tunnel.ForeignVXLANPorts()
+	devices, err := vxlan.ForeignVXLANPorts()
 	if err != nil {
 		return err
 	}
@@ -34,23 +35,23 @@ func (p *vxlanPortPart) Start(context.Context, *runner) error {
 	}
 	// The guard would drop the plugin's packets as unencrypted ones of ours.
 	// It may go only once our device cannot send any.
-	released := tunnel.RemoveVXLAN()
+	released := vxlan.RemoveVXLAN()
 	if released == nil {
 		released = datapath.DetachGuard(p.cfg.BPFFS)
 	}
 	conflict := fmt.Errorf("the cluster's network uses UDP port %d for its VXLAN device %s: %s; "+
 		"if that device is no longer used, delete it and %s",
-		p.cfg.Node.VXLANPort, owner, tunnel.ChangePortAdvice, file)
+		p.cfg.Node.VXLANPort, owner, vxlan.ChangePortAdvice, file)
 	return errors.Join(conflict, err, released)
 }
 
 // watch restarts the agent when another device appears on its port, so
 // that Start releases it.
-func (p *vxlanPortPart) watch(*tunnel.Repairs) error {
-	devices, err := tunnel.ForeignVXLANPorts()
+func (p *vxlanPortPart) watch(*upkeep.Repairs) error {
+	devices, err := vxlan.ForeignVXLANPorts()
 	for name, port := range devices {
 		if port == p.cfg.Node.VXLANPort {
-			return fmt.Errorf("%w: device %s needs UDP port %d", tunnel.ErrMoved, name, port)
+			return fmt.Errorf("%w: device %s needs UDP port %d", upkeep.ErrMoved, name, port)
 		}
 	}
 	return err

@@ -9,7 +9,8 @@ import (
 	"time"
 
 	"causeway/identity"
-	"causeway/tunnel"
+	"causeway/tunnel/underlay"
+	"causeway/tunnel/wireguard"
 )
 
 // wireGuardPart creates the WireGuard devices, without keys, in the background.
@@ -34,7 +35,7 @@ func (p *wireGuardPart) Start(ctx context.Context, _ *runner) error {
 
 	// encryptionPart reports an error.
 	if cfg, err := p.config(); err == nil && p.cfg.Encryption.Mode != identity.EncryptOff {
-		p.wait = tunnel.PrepareWireGuard(ctx, cfg)
+		p.wait = wireguard.Prepare(ctx, cfg)
 	}
 	return nil
 }
@@ -45,17 +46,17 @@ func (p *wireGuardPart) Close() error {
 }
 
 // config returns the WireGuard settings from the configuration.
-func (p *wireGuardPart) config() (tunnel.WireGuardConfig, error) {
+func (p *wireGuardPart) config() (wireguard.Config, error) {
 	c := p.cfg.Encryption
 	self := p.nodeNumber.self()
 	program, err := os.Executable()
 	if err != nil {
-		return tunnel.WireGuardConfig{}, fmt.Errorf("locate this binary to run userspace WireGuard: %w", err)
+		return wireguard.Config{}, fmt.Errorf("locate this binary to run userspace WireGuard: %w", err)
 	}
-	cfg := tunnel.WireGuardConfig{
+	cfg := wireguard.Config{
 		StateDir: filepath.Join(p.cfg.StateDir, "wireguard"), Node: p.cfg.Node.Address, Name: c.DeviceName,
 		Kind: c.Kind, Group: p.companions.wireGuard,
-		Command: []string{program, "wireguard"}, MTU: tunnel.WireGuardMTU(p.underlay.mtu.Underlay, p.cfg.Node.Address),
+		Command: []string{program, "wireguard"}, MTU: underlay.WireGuardMTU(p.underlay.mtu.Underlay, p.cfg.Node.Address),
 		VXLANPort: p.cfg.Node.VXLANPort, Log: p.log,
 		Unlisted: p.cfg.Cluster.Chained, TransitDir: p.cfg.transitDir(),
 	}

@@ -11,21 +11,21 @@ import (
 
 	"causeway/datapath"
 	"causeway/internal/dev/testenv"
-	"causeway/tunnel"
+	"causeway/tunnel/host"
 )
 
 // announce makes the node respond for an address, or for none if it is zero.
 func (n *node) announce(a netip.Addr) (all []datapath.Announcement) {
 	t := n.mesh.t
 	link := n.dp.Gateway().Attachment().Links[0]
-	groups := map[tunnel.LinkAddress]bool{}
+	groups := map[host.LinkAddress]bool{}
 	if a.IsValid() {
 		all = append(all, datapath.Announcement{Address: a, Link: link.Index, MAC: link.MAC})
 	}
 	if a.Is6() {
-		groups[tunnel.LinkAddress{Address: a, Link: link.Index}] = true
+		groups[host.LinkAddress{Address: a, Link: link.Index}] = true
 	}
-	n.ns.do(t, func() { must(t, errors.Join(n.dp.Gateway().Announce(all), new(tunnel.Solicited).Set(groups))) })
+	n.ns.do(t, func() { must(t, errors.Join(n.dp.Gateway().Announce(all), new(host.Solicited).Set(groups))) })
 	return all
 }
 

@@ -16,16 +16,18 @@ import (
 	"testing"
 	"time"
 
+	"github.com/vishvananda/netlink"
+	"github.com/vishvananda/netns"
+	"golang.org/x/sys/unix"
+
 	"causeway/datapath"
 	"causeway/datapath/bigtcp"
 	"causeway/identity"
 	"causeway/internal/dev/testenv"
 	"causeway/internal/dev/testenv/settle"
-	"causeway/tunnel"
-
-	"github.com/vishvananda/netlink"
-	"github.com/vishvananda/netns"
-	"golang.org/x/sys/unix"
+	"causeway/tunnel/host"
+	"causeway/tunnel/underlay"
+	"causeway/tunnel/vxlan"
 )
 
 func TestMain(m *testing.M) {
@@ -203,10 +205,10 @@ type node struct {
 	ns      namespace
 	row     identity.Node
 	port    string // name of the bridge's port
-	device  tunnel.Device
+	device  vxlan.Device
 	config  datapath.Config
 	dp      *datapath.Datapath
-	routes  *tunnel.Routes
+	routes  *host.Routes
 	pods    []*pod
 	cgroups string
 	// wireGuard is the name of the node's WireGuard devices without the slot
@@ -232,7 +234,7 @@ const podMTU = 1450
 // podMTU returns the pod MTU, for tunnels between underlay or tunnel addresses.
 func (o options) podMTU() int {
 	if o.encrypted {
-		return tunnel.EncryptedPodMTU(underlayMTU, o.underlayAddress(1, 1), o.podRanges(1, 1)[0].Addr())
+		return underlay.EncryptedPodMTU(underlayMTU, o.underlayAddress(1, 1), o.podRanges(1, 1)[0].Addr())
 	}
 	if o.underlay6 || (len(o.ranges) > 0 && o.ranges[0] == 6) {
 		return podMTU - 20
@@ -353,16 +355,16 @@ func (m *mesh) addNode(i int, id identity.ClusterID) {
 		return
 	}
 	n.ns.do(t, func() {
-		cfg := tunnel.Config{Address: n.row.Address}
+		cfg := vxlan.Config{Address: n.row.Address}
 		if m.options.encrypted {
 			cfg.MTU = m.options.podMTU()
 		}
 		var err error
-		n.device, err = tunnel.EnsureVXLAN(cfg)
+		n.device, err = vxlan.Ensure(cfg)
 		must(t, err)
-		sysctl(t, "net/ipv6/conf/"+tunnel.DefaultName+"/addr_gen_mode", "1")
-		sysctl(t, "net/ipv6/conf/"+tunnel.DefaultName+"/disable_ipv6", "0")
-		n.routes, err = tunnel.NewRoutes(n.device, n.row.Address, n.row.OtherAddress)
+		sysctl(t, "net/ipv6/conf/"+vxlan.DefaultName+"/addr_gen_mode", "1")
+		sysctl(t, "net/ipv6/conf/"+vxlan.DefaultName+"/disable_ipv6", "0")
+		n.routes, err = host.NewRoutes(n.device, n.row.Address, n.row.OtherAddress)
 		must(t, err)
 	})
 	t.Cleanup(func() { n.routes.Close() })

@@ -12,7 +12,8 @@ import (
 
 	"causeway/datapath"
 	"causeway/internal/dev/testenv/neighbours"
-	"causeway/tunnel"
+	"causeway/tunnel/host"
+	"causeway/tunnel/vxlan"
 )
 
 // benchmarkMesh makes the nodes realistic, with the netfilter rules of Calico
@@ -28,7 +29,7 @@ func benchmarkMesh(b *testing.B, m *mesh, bare bool) *mesh {
 			if bare {
 				return
 			}
-			firewall, err := tunnel.NewFirewall(tunnel.FirewallConfig{VXLANPort: tunnel.DefaultPort, PodLinks: "cw"})
+			firewall, err := host.NewFirewall(host.FirewallConfig{VXLANPort: vxlan.DefaultPort, PodLinks: "cw"})
 			must(b, err)
 			must(b, firewall.Ensure())
 			must(b, firewall.Close())

@@ -15,12 +15,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/vishvananda/netlink"
+
 	"causeway/identity"
 	"causeway/internal/dev/testenv"
-	"causeway/tunnel"
 	causewaytun "causeway/tunnel/tun"
-
-	"github.com/vishvananda/netlink"
+	"causeway/tunnel/underlay"
+	"causeway/tunnel/vxlan"
+	"causeway/tunnel/wireguard"
 )
 
 // serveArgument makes the test binary run as the userspace WireGuard process.
@@ -38,7 +40,7 @@ func serveIfAsked() {
 	ctx, _ := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	mtu, err := strconv.Atoi(os.Args[3])
 	if err == nil {
-		err = tunnel.ServeWireGuard(ctx, os.Args[2], mtu, tunnel.DefaultPort, os.Stderr)
+		err = wireguard.Serve(ctx, os.Args[2], mtu, vxlan.DefaultPort, os.Stderr)
 	}
 	exit(err)
 }
@@ -56,7 +58,7 @@ func exit(err error) {
 var deviceNumber atomic.Uint32
 
 // wireGuardPorts are the nodes' UDP ports, by slot.
-var wireGuardPorts = [identity.TunnelSlots]uint16{tunnel.DefaultWireGuardPort, tunnel.DefaultWireGuardPort + 1}
+var wireGuardPorts = [identity.TunnelSlots]uint16{wireguard.DefaultPort, wireguard.DefaultPort + 1}
 
 // newEncryptedMesh is newMesh with userspace WireGuard between all nodes, one
 // process each, as agents set it up to encrypt all traffic. It waits for all
@@ -70,7 +72,7 @@ func newEncryptedMeshWith(t testing.TB, opts options, clusters ...identity.Clust
 	t.Helper()
 	opts.encrypted = true
 	m := newMesh(t, opts, clusters...)
-	wgs := map[*node]*tunnel.WireGuard{}
+	wgs := map[*node]*wireguard.WireGuard{}
 	for _, n := range m.nodes {
 		wgs[n] = n.openWireGuard()
 	}
@@ -98,16 +100,16 @@ func newEncryptedMeshWith(t testing.TB, opts options, clusters ...identity.Clust
 
 // openWireGuard starts the node's WireGuard as an agent does, and runs it until
 // the test ends.
-func (n *node) openWireGuard() *tunnel.WireGuard {
+func (n *node) openWireGuard() *wireguard.WireGuard {
 	t := n.mesh.t
 	t.Helper()
 	program, err := os.Executable()
 	must(t, err)
 	n.wireGuard = fmt.Sprintf("wgd%d-%d-", os.Getpid()%100000, deviceNumber.Add(1))
-	cfg := tunnel.WireGuardConfig{
+	cfg := wireguard.Config{
 		StateDir: filepath.Join(t.TempDir(), "state"), Node: n.row.Address, Tunnel: n.config.Tunnel,
 		Ports: wireGuardPorts, Name: n.wireGuard,
-		Kind: tunnel.KindUserspace, MTU: tunnel.WireGuardMTU(underlayMTU, n.row.Address),
+		Kind: wireguard.KindUserspace, MTU: underlay.WireGuardMTU(underlayMTU, n.row.Address),
 		Command: []string{program, serveArgument},
 		Log:     slog.New(slog.DiscardHandler),
 		OnDevice: func(slot uint8, index int) (err error) {
@@ -116,10 +118,10 @@ func (n *node) openWireGuard() *tunnel.WireGuard {
 		},
 	}
 	t.Cleanup(func() {
-		n.ns.do(t, func() { must(t, tunnel.RemoveWireGuard(context.Background(), cfg)) })
+		n.ns.do(t, func() { must(t, wireguard.RemoveWireGuard(context.Background(), cfg)) })
 	})
-	var wg *tunnel.WireGuard
-	n.ns.do(t, func() { wg, err = tunnel.OpenWireGuard(context.Background(), cfg) })
+	var wg *wireguard.WireGuard
+	n.ns.do(t, func() { wg, err = wireguard.Open(context.Background(), cfg) })
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -136,7 +138,7 @@ func (n *node) openWireGuard() *tunnel.WireGuard {
 }
 
 // awaitSession waits for a session with a node, in slot 0 at both ends.
-func awaitSession(t testing.TB, wg *tunnel.WireGuard, with identity.NodeName) {
+func awaitSession(t testing.TB, wg *wireguard.WireGuard, with identity.NodeName) {
 	t.Helper()
 	deadline := time.After(30 * time.Second)
 	for {
@@ -202,7 +204,7 @@ func mean(bytes, packets uint64) uint64 { return bytes / max(packets, 1) }
 // a TUN device unsegmented.
 func tunTakesLargePackets(t testing.TB) (takes bool) {
 	newNamespace(t).do(t, func() {
-		device, err := causewaytun.Open("probe", 1440, tunnel.DefaultPort)
+		device, err := causewaytun.Open("probe", 1440, vxlan.DefaultPort)
 		if err != nil {
 			t.Error(err)
 			return

@@ -10,12 +10,12 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"causeway/datapath"
 	"causeway/testbed/internal/host"
 	"causeway/testbed/internal/plan"
-	"causeway/tunnel"
-
-	"golang.org/x/sync/errgroup"
+	tunnelhost "causeway/tunnel/host"
 )
 
 const (
@@ -315,7 +315,7 @@ func (b builder) prepare(s *State, o *Options) error {
 	if err != nil {
 		return err
 	}
-	if err := datapath.Check(tunnel.ProbeNftables); err != nil {
+	if err := datapath.Check(tunnelhost.ProbeNftables); err != nil {
 		return err
 	}
 	s.CgroupRoot = filepath.Join(mount, b.id)

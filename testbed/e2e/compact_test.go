@@ -16,13 +16,13 @@ import (
 	"causeway/testbed"
 	"causeway/testbed/internal/host"
 	"causeway/testbed/internal/releases"
-	"causeway/tunnel"
+	"causeway/tunnel/vxlan"
 )
 
 // vxlanSent returns the number of bytes that a cluster's first node has sent in VXLAN.
 func (m *mesh) vxlanSent(cluster string) (bytes uint64) {
 	m.inject(host.WithHandle(m.bed.Internals().NodeNS(cluster, "node1"), func(h *netlink.Handle) error {
-		link, err := h.LinkByName(tunnel.DefaultName)
+		link, err := h.LinkByName(vxlan.DefaultName)
 		if err == nil {
 			bytes = link.Attrs().Statistics.TxBytes
 		}

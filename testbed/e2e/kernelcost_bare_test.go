@@ -6,7 +6,7 @@ import (
 	"os/exec"
 	"strings"
 
-	"causeway/tunnel"
+	"causeway/tunnel/underlay"
 )
 
 // bareNode configures one node of a path without Causeway, and its pod. The
@@ -48,12 +48,12 @@ ip -n $NODE route add 10.0.$M.0/24 via 192.168.1.$M
 // namespaces have the test-bed's prefix, so they end with it.
 func (m *mesh) barePath(mtu int, vxlan bool) podPath {
 	m.Helper()
-	underlay := netip.MustParseAddr("172.30.0.1")
+	node := netip.MustParseAddr("172.30.0.1")
 	name := "wireguard"
 	route := routeIntoWireGuard
-	podMTU := tunnel.WireGuardMTU(mtu, underlay)
+	podMTU := underlay.WireGuardMTU(mtu, node)
 	if vxlan {
-		name, route, podMTU = "vxlan", routeIntoVXLAN, tunnel.EncryptedPodMTU(mtu, underlay, underlay)
+		name, route, podMTU = "vxlan", routeIntoVXLAN, underlay.EncryptedPodMTU(mtu, node, node)
 	}
 	prefix := m.bed.ID() + "-bare-" + name
 
@@ -71,7 +71,7 @@ for N in 1 2; do
 M=$((3 - N)) NODE=%[1]s-node$N POD=%[1]s-pod$N
 %[6]s
 %[7]s
-done`, prefix, m.TempDir(), mtu, tunnel.WireGuardMTU(mtu, underlay), podMTU, bareNode, route, ip)
+done`, prefix, m.TempDir(), mtu, underlay.WireGuardMTU(mtu, node), podMTU, bareNode, route, ip)
 	if out, err := exec.Command("sh", "-ec", script).CombinedOutput(); err != nil {
 		m.Fatalf("setting up bare %s: %v: %s", name, err, strings.TrimSpace(string(out)))
 	}

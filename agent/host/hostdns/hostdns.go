@@ -21,7 +21,7 @@ import (
 	"causeway/identity"
 	"causeway/internal/companion"
 	"causeway/lb"
-	"causeway/tunnel"
+	"causeway/tunnel/host"
 )
 
 var (
@@ -128,7 +128,7 @@ func socketIn(dir string) string { return filepath.Join(dir, "sock") }
 // Remove restores the host's resolver, and stops the server, if there is one.
 func Remove(ctx context.Context, dir string) error {
 	// systemd-resolved forgets an interface's settings with the interface.
-	err := tunnel.RemoveDNSDevice()
+	err := host.RemoveDNSDevice()
 	if inHostNetwork() {
 		err = errors.Join(err, editResolvConf(resolvConf, false))
 	}

@@ -15,7 +15,7 @@ import (
 	"causeway/internal/companion"
 	"causeway/internal/wait"
 	"causeway/lb"
-	"causeway/tunnel"
+	"causeway/tunnel/host"
 )
 
 const (
@@ -37,7 +37,7 @@ func (m *Manager) keepResolver(ctx context.Context) {
 			continue
 		}
 		pause = time.Second
-		changed, err := tunnel.EnsureDNSDevice(m.linkAddresses())
+		changed, err := host.EnsureDNSDevice(m.linkAddresses())
 		conf, _ := os.ReadFile(resolvConf)
 		if changed || !bytes.Equal(conf, lastConf) {
 			configured = false
@@ -105,7 +105,7 @@ func resolvectl(ctx context.Context, commands ...string) error {
 		return nil
 	}
 	for _, command := range commands {
-		if _, err := run(ctx, "resolvectl", slices.Insert(strings.Fields(command), 1, tunnel.DNSDevice)...); err != nil {
+		if _, err := run(ctx, "resolvectl", slices.Insert(strings.Fields(command), 1, host.DNSDevice)...); err != nil {
 			return fmt.Errorf("configure systemd-resolved: %w", err)
 		}
 	}

@@ -19,7 +19,7 @@ import (
 	"causeway/identity"
 	"causeway/internal/validate"
 	"causeway/observe/api"
-	"causeway/tunnel"
+	"causeway/tunnel/underlay"
 )
 
 // asFirst returns the steps of a group's first host.
@@ -105,7 +105,7 @@ func (j *joiner) planGroup(ctx context.Context, t tokens.Token, id string) (none
 	if err != nil {
 		return none, err
 	}
-	routes, err := tunnel.ForeignRoutes()
+	routes, err := underlay.ForeignRoutes()
 	if err != nil {
 		return none, err
 	}

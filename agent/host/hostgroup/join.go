@@ -18,7 +18,7 @@ import (
 	"causeway/internal/ifaddr"
 	"causeway/internal/ports"
 	"causeway/observe/api"
-	"causeway/tunnel"
+	"causeway/tunnel/host"
 )
 
 // Printer shows a line of progress.
@@ -90,7 +90,7 @@ func Join(ctx context.Context, o Options) error {
 
 // prepare checks the input and the host, and returns the steps for this token.
 func (j *joiner) prepare(ctx context.Context) (run func(context.Context) error, err error) {
-	if err := errors.Join(checkSettings(j.Config), datapath.Check(tunnel.ProbeNftables)); err != nil {
+	if err := errors.Join(checkSettings(j.Config), datapath.Check(host.ProbeNftables)); err != nil {
 		return nil, err
 	}
 	if err := j.clearLeftovers(ctx); err != nil {

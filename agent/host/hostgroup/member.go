@@ -20,7 +20,7 @@ import (
 	"causeway/internal/atomicfile"
 	"causeway/internal/validate"
 	"causeway/internal/wait"
-	"causeway/tunnel"
+	"causeway/tunnel/underlay"
 )
 
 const dialTimeout = 5 * time.Second
@@ -101,7 +101,7 @@ func checkReachable(ctx context.Context, i invitation) error {
 
 func (j *joiner) enterGroup(ctx context.Context, i invitation) error {
 	i.apply(&j.Config)
-	routes, err := tunnel.ForeignRoutes()
+	routes, err := underlay.ForeignRoutes()
 	if err != nil {
 		return err
 	}

@@ -5,18 +5,18 @@ import (
 	"slices"
 
 	"causeway/datapath/ciliummaps"
-	"causeway/tunnel"
+	"causeway/tunnel/underlay"
 )
 
 // MeshRoutes returns the node's routes to the pods of ClusterMesh, given the index of
 // cilium_host and this cluster's pod CIDRs. With native routing, Cilium need not have
 // installed them: they can be static, or come from a BGP daemon.
 func MeshRoutes(host int, own []netip.Prefix) ([]netip.Prefix, error) {
-	installed, err := tunnel.CiliumRoutes(host)
+	installed, err := underlay.CiliumRoutes(host)
 	if err != nil {
 		return nil, err
 	}
-	others, err := tunnel.GatewayRoutes()
+	others, err := underlay.GatewayRoutes()
 	if err != nil {
 		return nil, err
 	}

@@ -13,7 +13,7 @@ import (
 	"causeway/identity"
 	"causeway/internal/l4"
 	"causeway/observe/api"
-	"causeway/tunnel"
+	"causeway/tunnel/host"
 )
 
 const (
@@ -62,7 +62,7 @@ func check(ctx context.Context, s *spec, ep identity.Endpoint, forwards []identi
 // responds to, so an open socket must do.
 func checkPort(ctx context.Context, ep identity.Endpoint, f identity.Forward) (failed error) {
 	if f.Protocol == l4.TCP {
-		failed = tunnel.ProbeAsForwarder(ctx, ep, f.To)
+		failed = host.ProbeAsForwarder(ctx, ep, f.To)
 		if failed == nil {
 			return nil
 		}
@@ -84,7 +84,7 @@ func explain(f identity.Forward, bound []netip.Addr, failed error) error {
 		return nil
 	case accepts(bound, f.To.Addr()):
 		return fmt.Errorf("the server listens on %s, but connections fail (%w): check its load, "+
-			"and that the host's firewall accepts the interfaces %s*", f.To, rootCause(failed), tunnel.ForwarderLinks)
+			"and that the host's firewall accepts the interfaces %s*", f.To, rootCause(failed), host.ForwarderLinks)
 	}
 	fix := "make the server listen on all " + string(identity.FamilyOf(f.To.Addr())) + " addresses"
 	if i := slices.IndexFunc(bound, func(a netip.Addr) bool {

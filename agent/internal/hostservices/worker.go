@@ -14,7 +14,7 @@ import (
 	"causeway/identity"
 	"causeway/lb"
 	"causeway/observe/api"
-	"causeway/tunnel"
+	"causeway/tunnel/host"
 )
 
 // propagationDelay is how long clients may still choose a withdrawn backend.
@@ -221,7 +221,7 @@ func (w *worker) drain(ctx context.Context, s *spec) bool {
 		ep.State = w.ep.State
 		ep.Serves = nil
 		_, err := m.cfg.Pods.PutForwarder(ctx, ep)
-		open, failed := tunnel.ForwardedConnections(ep)
+		open, failed := host.ForwardedConnections(ep)
 		if time.Now().Before(s.Until) && (open > 0 || failed != nil || time.Since(w.withdrawn) < propagationDelay) {
 			return false
 		}

@@ -7,7 +7,7 @@ import (
 	"errors"
 	"os/exec"
 
-	"causeway/tunnel"
+	"causeway/tunnel/host"
 )
 
 // Describer collects the files.
@@ -18,15 +18,15 @@ type Describer struct {
 
 // Describe calls add with each file, or with the reason why it is missing.
 func (d Describer) Describe(ctx context.Context, add func(name string, data []byte, err error)) {
-	data, err := tunnel.DescribeInterfaces()
+	data, err := host.DescribeInterfaces()
 	add("interfaces.txt", data, err)
 
-	data, err = tunnel.DescribeRoutes()
+	data, err = host.DescribeRoutes()
 	add("routes.txt", data, err)
 
 	data, err = runOnNode(ctx, "nft", "list", "ruleset")
 	if err != nil {
-		data, err = tunnel.DescribeNftables()
+		data, err = host.DescribeNftables()
 	}
 	add("nftables.txt", data, err)
 

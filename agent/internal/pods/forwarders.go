@@ -13,7 +13,7 @@ import (
 	"causeway/identity"
 	"causeway/internal/validate"
 	"causeway/observe/api"
-	"causeway/tunnel"
+	"causeway/tunnel/host"
 )
 
 // PutForwarder creates a forwarder (see [identity.Forward]) with the fields of want,
@@ -82,8 +82,8 @@ func (r *registry) byKind() (pods, forwarders []identity.Endpoint) {
 	return pods, forwarders
 }
 
-func (c *Config) forwarderFirewall() tunnel.ForwarderFirewall {
-	return tunnel.ForwarderFirewall{PodLinks: LinkPrefix, Kubernetes: c.Kubernetes != nil}
+func (c *Config) forwarderFirewall() host.ForwarderFirewall {
+	return host.ForwarderFirewall{PodLinks: LinkPrefix, Kubernetes: c.Kubernetes != nil}
 }
 
 // forwardersFile has the forwarders' endpoints, which are not in the pods' file.
@@ -112,13 +112,13 @@ func (r *registry) createForwarder(ep identity.Endpoint) (identity.Endpoint, err
 	ep.MTU, ep.HostLink, ep.Interface = r.cfg.Node.MTU, hostLink(ep.ID()), datapath.DefaultPodInterface
 	ep.NetNS = filepath.Join(r.cfg.NamespaceDir, strconv.Itoa(ep.Forwarder))
 	// The number's last owner may have left its interface.
-	err := errors.Join(tunnel.DeleteForwarder(ep), datapath.PinNamespace(ep.NetNS), r.cfg.forwarderFirewall().Ensure())
+	err := errors.Join(host.DeleteForwarder(ep), datapath.PinNamespace(ep.NetNS), r.cfg.forwarderFirewall().Ensure())
 	var link datapath.PodLink
 	if err == nil {
 		link, err = kernelLinks{}.Create(ep)
 	}
 	if err == nil {
-		err = tunnel.SetForwarder(ep)
+		err = host.SetForwarder(ep)
 	}
 	if err != nil {
 		return ep, errors.Join(err, r.deleteLinks(ep))
@@ -139,7 +139,7 @@ func (r *registry) updateForwarder(want identity.Endpoint) (identity.Endpoint, e
 	ep.Forwards = slices.Clone(want.Forwards)
 	var err error
 	if !r.forwarding[ep.ID()] || !slices.Equal(ep.Forwards, old.Forwards) {
-		if err = tunnel.SetForwarder(ep); err != nil {
+		if err = host.SetForwarder(ep); err != nil {
 			ep.State = identity.EndpointNotReady
 		}
 		r.forwarding[ep.ID()] = err == nil
@@ -157,7 +157,7 @@ func (r *registry) deleteLinks(ep identity.Endpoint) error {
 		return r.links.Delete(ep.HostLink)
 	}
 	delete(r.forwarding, ep.ID())
-	err := errors.Join(kernelLinks{}.Delete(ep.HostLink), tunnel.DeleteForwarder(ep), datapath.UnpinNamespace(ep.NetNS))
+	err := errors.Join(kernelLinks{}.Delete(ep.HostLink), host.DeleteForwarder(ep), datapath.UnpinNamespace(ep.NetNS))
 	if _, others := r.byKind(); len(others) == 0 {
 		err = errors.Join(err, r.cfg.forwarderFirewall().Remove())
 	}
@@ -165,13 +165,13 @@ func (r *registry) deleteLinks(ep identity.Endpoint) error {
 }
 
 // keepForwarders repairs the forwarders' state in the node's namespace.
-func keepForwarders(forwarders []identity.Endpoint, firewall tunnel.ForwarderFirewall, repair Repair) error {
+func keepForwarders(forwarders []identity.Endpoint, firewall host.ForwarderFirewall, repair Repair) error {
 	if len(forwarders) > 0 && !firewall.Installed() {
 		repair("firewall", "the nftables rules for forwarded backends", firewall.Ensure)
 	}
 	for _, ep := range forwarders {
-		if !tunnel.ForwarderIsIntact(ep) {
-			repair("link", "the forwarding interface of "+ep.ID(), func() error { return tunnel.SetForwarder(ep) })
+		if !host.ForwarderIsIntact(ep) {
+			repair("link", "the forwarding interface of "+ep.ID(), func() error { return host.SetForwarder(ep) })
 		}
 	}
 	return kernelLinks{}.Keep(forwarders, repair)

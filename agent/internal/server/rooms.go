@@ -24,7 +24,7 @@ import (
 	"causeway/observe/api"
 	"causeway/observe/flow"
 	"causeway/policy"
-	"causeway/tunnel"
+	"causeway/tunnel/host"
 	"causeway/tunnel/transit"
 )
 
@@ -190,7 +190,7 @@ type Rooms struct {
 	Announcements func() []api.Announcement
 	// Repairs counts objects restored after external removal.
 	Repairs        func() map[string]uint64
-	ConntrackDrops func() (tunnel.ConntrackDrops, error)
+	ConntrackDrops func() (host.ConntrackDrops, error)
 	// Resets counts the connections to dead backends and to standbys that were reset, by path. It
 	// may be nil.
 	Resets func() (dead, failback map[string]uint64)

@@ -29,7 +29,7 @@ import (
 	"causeway/kvstore/etcd"
 	"causeway/lb"
 	"causeway/observe/api"
-	"causeway/tunnel"
+	"causeway/tunnel/host"
 )
 
 // fakeComponents implements the server's dependencies for an idle node.
@@ -82,7 +82,7 @@ func newIdleServer(t *testing.T) *Server {
 		Certs: noCerts{}, Pods: fakeComponents{}, Services: fakeComponents{}, L7: fakeComponents{},
 		Kubernetes: func() *api.Kubernetes { return nil }, Exporter: func() *api.Exporter { return nil },
 		Repairs:        func() map[string]uint64 { return nil },
-		ConntrackDrops: func() (tunnel.ConntrackDrops, error) { return tunnel.ConntrackDrops{Full: 3}, nil },
+		ConntrackDrops: func() (host.ConntrackDrops, error) { return host.ConntrackDrops{Full: 3}, nil },
 		ProxyMetrics:   func() []*dto.MetricFamily { return nil },
 		RecentLog:      func() []byte { return []byte("a line\n") },
 	})

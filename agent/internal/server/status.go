@@ -18,7 +18,7 @@ import (
 	"causeway/identity"
 	"causeway/lb"
 	"causeway/observe/api"
-	"causeway/tunnel"
+	"causeway/tunnel/vxlan"
 )
 
 // maxPendingTime is how long a row may stay pending before it is reported as a
@@ -35,7 +35,7 @@ func (s *Server) status() (api.Status, []<-chan struct{}, error) {
 		Cluster: s.Node.Cluster, ClusterID: s.Node.ClusterID, Node: s.Node.Name,
 		Address: s.Node.Address.String(), PodCIDR: joinCommas(s.Node.PodCIDRs), Started: s.started,
 		Datapath: api.Datapath{
-			Attach: s.Datapath.Attach(), Device: cmp.Or(s.Device, tunnel.DefaultName), PodMTU: s.Node.MTU,
+			Attach: s.Datapath.Attach(), Device: cmp.Or(s.Device, vxlan.DefaultName), PodMTU: s.Node.MTU,
 		},
 		Gossip: s.membersOf(overview),
 		Tables: map[string]api.Table{},

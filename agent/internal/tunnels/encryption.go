@@ -16,12 +16,11 @@ import (
 	"sync"
 	"time"
 
-	"causeway/observe/api"
-
 	"causeway/clustermesh/reconcile"
 	"causeway/clustermesh/table"
 	"causeway/identity"
-	"causeway/tunnel"
+	"causeway/observe/api"
+	"causeway/tunnel/wireguard"
 )
 
 // WireGuard is the subset of tunnel.WireGuard that the agent uses. See that type
@@ -39,12 +38,12 @@ type WireGuard interface {
 	Retry(cluster string)
 	Stalled(node identity.NodeName) bool
 	Warnings() []string
-	Status() (tunnel.WireGuardStatus, error)
+	Status() (wireguard.Status, error)
 	Run(ctx context.Context) error
 	Close() error
 }
 
-var _ WireGuard = (*tunnel.WireGuard)(nil)
+var _ WireGuard = (*wireguard.WireGuard)(nil)
 
 // reopenDelay is the delay before WireGuard is reopened, or its reconciler
 // restarted, after a failure. A fixed problem clears within 5 s.
@@ -398,10 +397,10 @@ func (e *Encryption) isReachable(node identity.NodeName) bool {
 }
 
 // WireGuardStatus reads the current WireGuard state.
-func (e *Encryption) WireGuardStatus() (tunnel.WireGuardStatus, error) {
+func (e *Encryption) WireGuardStatus() (wireguard.Status, error) {
 	wg, _, openErr := e.current()
 	if wg == nil {
-		return tunnel.WireGuardStatus{}, openErr
+		return wireguard.Status{}, openErr
 	}
 	return wg.Status()
 }

@@ -10,7 +10,7 @@ import (
 
 	"causeway/clustermesh/table"
 	"causeway/identity"
-	"causeway/tunnel"
+	"causeway/tunnel/wireguard"
 )
 
 // Ports identifies the UDP ports that carry pod traffic to a node and diagnoses
@@ -23,7 +23,7 @@ type Ports struct {
 	VXLAN   uint16
 	// Status reads this node's WireGuard state. It is nil if the node does not
 	// encrypt.
-	Status func() (tunnel.WireGuardStatus, error)
+	Status func() (wireguard.Status, error)
 	// Renew re-establishes the session with a node if there has been no handshake
 	// since the given time.
 	Renew func(node identity.NodeName, since time.Time)

@@ -8,7 +8,7 @@ import (
 
 	"causeway/clustermesh/table/tabletest"
 	"causeway/identity"
-	"causeway/tunnel"
+	"causeway/tunnel/wireguard"
 )
 
 // A handshake after the last pod packet rules out the WireGuard port.
@@ -27,8 +27,8 @@ func TestClosedPorts(t *testing.T) {
 	} {
 		node := node
 		node.Encryption = test.mode
-		p := Ports{Cluster: "east", Mode: test.mode, VXLAN: 4789, Status: func() (tunnel.WireGuardStatus, error) {
-			return tunnel.WireGuardStatus{Peers: []tunnel.WireGuardPeer{{
+		p := Ports{Cluster: "east", Mode: test.mode, VXLAN: 4789, Status: func() (wireguard.Status, error) {
+			return wireguard.Status{Peers: []wireguard.PeerStatus{{
 				Node: node.NodeName(), Handshake: test.handshake,
 			}}}, nil
 		}}
@@ -61,7 +61,7 @@ func TestWhyThereIsNoSession(t *testing.T) {
 	tables := tabletest.New(t)
 	node := tunnelNode("west", 1, 0)
 	other := identity.NodeName{Cluster: "west", Node: "node2"}
-	var status tunnel.WireGuardStatus
+	var status wireguard.Status
 	p := Ports{Tables: tables, Mode: identity.EncryptAll}
 	why := func(want string) {
 		t.Helper()
@@ -70,8 +70,8 @@ func TestWhyThereIsNoSession(t *testing.T) {
 		}
 	}
 	why("UDP port 51871 (WireGuard) is dropped between the clusters: open it between all nodes, in both directions")
-	p.Status = func() (tunnel.WireGuardStatus, error) { return status, nil }
-	status.Peers = []tunnel.WireGuardPeer{{Node: node.NodeName()}, {Node: other, Received: 100, Handshake: time.Now()}}
+	p.Status = func() (wireguard.Status, error) { return status, nil }
+	status.Peers = []wireguard.PeerStatus{{Node: node.NodeName()}, {Node: other, Received: 100, Handshake: time.Now()}}
 	why("no packets arrive from west/node1")
 	status.Peers[0].Received = 148
 	why("is dropped on the path to west/node1: its packets arrive here")

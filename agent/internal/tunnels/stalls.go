@@ -8,7 +8,7 @@ import (
 
 	"causeway/identity"
 	"causeway/internal/wait"
-	"causeway/tunnel"
+	"causeway/tunnel/wireguard"
 )
 
 // A stalled WireGuard device is replaced by a key rotation, which loses no other
@@ -64,7 +64,7 @@ func (r *rotator) repairDue() time.Time {
 	}
 
 	status, _ := r.wg.Status() // A stall that this misses is noted again.
-	i := slices.IndexFunc(status.Peers, func(p tunnel.WireGuardPeer) bool { return p.Stalled })
+	i := slices.IndexFunc(status.Peers, func(p wireguard.PeerStatus) bool { return p.Stalled })
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.repairAt = time.Time{}

@@ -12,7 +12,7 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/identity"
 	"causeway/observe/api"
-	"causeway/tunnel"
+	"causeway/tunnel/wireguard"
 )
 
 // firstHandshakeTimeout is how long an applied tunnel may go without a first
@@ -26,7 +26,7 @@ func (e *Encryption) State(txn statedb.ReadTxn) api.Encryption {
 		Nodes: []api.EncryptionNode{}, Drops: []api.BPFDrop{},
 		Repairs: map[string]uint64{}, Problems: []string{},
 	}
-	var status tunnel.WireGuardStatus
+	var status wireguard.Status
 	wg, rotator, openErr := e.current()
 	switch {
 	case e.cfg.Mode == identity.EncryptOff && wg == nil:
@@ -48,7 +48,7 @@ func (e *Encryption) State(txn statedb.ReadTxn) api.Encryption {
 		}
 	}
 	maps.Copy(s.Repairs, status.Repairs)
-	peers := map[identity.NodeName][]tunnel.WireGuardPeer{}
+	peers := map[identity.NodeName][]wireguard.PeerStatus{}
 	for _, p := range status.Peers {
 		peers[p.Node] = append(peers[p.Node], p)
 	}
@@ -62,7 +62,7 @@ func (e *Encryption) State(txn statedb.ReadTxn) api.Encryption {
 	return s
 }
 
-func devicesOf(status tunnel.WireGuardStatus, keys []identity.TunnelKey) []api.WireGuardDevice {
+func devicesOf(status wireguard.Status, keys []identity.TunnelKey) []api.WireGuardDevice {
 	devices := []api.WireGuardDevice{}
 	for _, d := range status.Devices {
 		device := api.WireGuardDevice{
@@ -80,7 +80,7 @@ func devicesOf(status tunnel.WireGuardStatus, keys []identity.TunnelKey) []api.W
 }
 
 // nodeOf combines a node's tunnel row with the state of its WireGuard peers.
-func (e *Encryption) nodeOf(row *table.Row[identity.Tunnel], peers []tunnel.WireGuardPeer) api.EncryptionNode {
+func (e *Encryption) nodeOf(row *table.Row[identity.Tunnel], peers []wireguard.PeerStatus) api.EncryptionNode {
 	t := row.Object
 	status := row.Status()
 	n := api.EncryptionNode{

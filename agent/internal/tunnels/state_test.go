@@ -10,7 +10,7 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/clustermesh/table/tabletest"
 	"causeway/identity"
-	"causeway/tunnel"
+	"causeway/tunnel/wireguard"
 )
 
 // encryptedNode adds a tunnel row that was applied age ago.
@@ -38,7 +38,7 @@ func TestEncryptionAsItIsShown(t *testing.T) {
 	encryptedNode(t, tables, rules.derive(tunnelNode("west", 3), nil, transitionPeriod, 0, none), time.Hour)
 	encryptedNode(t, tables, rules.derive(tunnelNode("west", 4), nil, transitionPeriod, 0, none), time.Hour)
 	shaken := time.Now().Add(-time.Minute)
-	wg.peers = []tunnel.WireGuardPeer{
+	wg.peers = []wireguard.PeerStatus{
 		{Node: identity.NodeName{Cluster: "west", Node: "node2"}, Slot: 0, Remote: 0, Received: 1, Transmitted: 2, Handshake: time.Now()},
 		{Node: identity.NodeName{Cluster: "west", Node: "node2"}, Slot: 0, Remote: 1, Received: 10, Transmitted: 20, Handshake: shaken, Shaken: true, Keepalive: 25 * time.Second},
 	}

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"causeway/identity"
-	"causeway/tunnel"
+	"causeway/tunnel/wireguard"
 )
 
 // fakeWireGuard is a WireGuard without devices. Tests set its sessions and can
@@ -25,7 +25,7 @@ type fakeWireGuard struct {
 	// calls lists the calls that change keys, in order.
 	calls []string
 	rows  map[identity.NodeName]identity.Tunnel
-	peers []tunnel.WireGuardPeer
+	peers []wireguard.PeerStatus
 	// problems is returned by Status.
 	problems []string
 	// sessionChecks counts the calls of Shaken.
@@ -47,7 +47,7 @@ func (f *fakeWireGuard) key(slot uint8) identity.TunnelKey {
 	f.made[slot] = time.Now()
 	return identity.TunnelKey{
 		Slot: slot, Key: identity.WireGuardKey{slot + 1, byte(len(f.calls))},
-		Port: tunnel.DefaultWireGuardPort + uint16(slot),
+		Port: wireguard.DefaultPort + uint16(slot),
 	}
 }
 
@@ -159,18 +159,18 @@ func (f *fakeWireGuard) Received(slot uint8) (uint64, error) {
 	return f.received[slot], nil
 }
 
-func (f *fakeWireGuard) Status() (tunnel.WireGuardStatus, error) {
+func (f *fakeWireGuard) Status() (wireguard.Status, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	s := tunnel.WireGuardStatus{Peers: f.peers, Problems: f.problems, Repairs: map[string]uint64{"route": 2}}
+	s := wireguard.Status{Peers: f.peers, Problems: f.problems, Repairs: map[string]uint64{"route": 2}}
 	for node, sessions := range f.sessions {
 		for p, shaken := range sessions {
-			s.Peers = append(s.Peers, tunnel.WireGuardPeer{Node: node, Slot: p.local, Remote: p.remote, Shaken: shaken})
+			s.Peers = append(s.Peers, wireguard.PeerStatus{Node: node, Slot: p.local, Remote: p.remote, Shaken: shaken})
 		}
 	}
 	for _, k := range f.keys {
-		s.Devices = append(s.Devices, tunnel.WireGuardDevice{
-			Slot: k.Slot, Name: tunnel.DefaultWireGuardName + string('0'+rune(k.Slot)), Kind: tunnel.KindKernel,
+		s.Devices = append(s.Devices, wireguard.DeviceStatus{
+			Slot: k.Slot, Name: wireguard.DefaultName + string('0'+rune(k.Slot)), Kind: wireguard.KindKernel,
 			Key: k.Key, Port: k.Port, Made: f.made[k.Slot],
 		})
 	}

@@ -19,7 +19,7 @@ import (
 	"causeway/lb/routing"
 	"causeway/lb/routing/served"
 	"causeway/observe/api"
-	"causeway/tunnel"
+	"causeway/tunnel/host"
 )
 
 const (
@@ -300,7 +300,7 @@ func onLinks(address netip.Addr, links []datapath.Link) (all []datapath.Announce
 // hold writes the announcements to the kernel and schedules advertisements.
 func (a *announcer) hold(want []datapath.Announcement, now time.Time) error {
 	held := map[datapath.Announcement]*advert{}
-	groups := map[tunnel.LinkAddress]bool{}
+	groups := map[host.LinkAddress]bool{}
 	for _, one := range want {
 		o := a.elected[one.Address]
 		ad := a.held[one]
@@ -319,7 +319,7 @@ func (a *announcer) hold(want []datapath.Announcement, now time.Time) error {
 			ad.rivals = o.rivals
 		}
 		if one.Address.Is6() {
-			groups[tunnel.LinkAddress{Address: one.Address, Link: one.Link}] = true
+			groups[host.LinkAddress{Address: one.Address, Link: one.Link}] = true
 		}
 	}
 	for one := range a.held {

@@ -28,7 +28,7 @@ import (
 	"causeway/lb/routing"
 	"causeway/lb/routing/served"
 	"causeway/observe/api"
-	"causeway/tunnel"
+	"causeway/tunnel/host"
 )
 
 // recheckInterval is the interval for retrying failures and for polling the node's
@@ -53,9 +53,9 @@ type Config struct {
 	Tables    *table.Tables
 	Node      identity.Node
 	Gateway   Kernel
-	Routes    *tunnel.VirtualIPs
-	Rules     *tunnel.GatewayRules
-	Solicited *tunnel.Solicited
+	Routes    *host.VirtualIPs
+	Rules     *host.GatewayRules
+	Solicited *host.Solicited
 	// Synced reports whether the tables have the cluster's nodes and Services, and Complete
 	// whether they have all gateway rows. Call Path.Again when either changes.
 	Synced, Complete func() bool

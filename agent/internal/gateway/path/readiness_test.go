@@ -12,7 +12,7 @@ import (
 	"causeway/datapath"
 	"causeway/identity"
 	"causeway/lb/routing"
-	"causeway/tunnel"
+	"causeway/tunnel/host"
 )
 
 const (
@@ -207,7 +207,7 @@ func newSecond(t *testing.T) *second {
 	})
 	s.cfg = Config{
 		Tables: tables, Node: identity.Node{Cluster: "east", Name: self}, Gateway: &s.kernel,
-		Solicited: new(tunnel.Solicited), Log: slog.New(slog.DiscardHandler),
+		Solicited: new(host.Solicited), Log: slog.New(slog.DiscardHandler),
 		Readinesses: func() map[string]*gossip.Readiness { return s.others },
 	}
 	return s

@@ -20,7 +20,7 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/identity"
 	"causeway/lb"
-	"causeway/tunnel"
+	"causeway/tunnel/host"
 )
 
 const (
@@ -38,7 +38,7 @@ type Config struct {
 	// Complete reports whether the tables have all of the cluster's frontends.
 	Complete func() bool
 	// SetRules is tunnel.RestrictedRules.Set, and Reset is datapath's ResetUnproxied.
-	SetRules func(to tunnel.Restrictions, complete bool) (inherits bool, err error)
+	SetRules func(to host.Restrictions, complete bool) (inherits bool, err error)
 	Reset    func(context.Context, func(lb.FrontendKey, netip.AddrPort) bool) (int, error)
 	// ProxyOutage returns why the L7 proxy does not serve, or "".
 	ProxyOutage func() string
@@ -167,7 +167,7 @@ func (k *Keeper) writeRules(read statedb.ReadTxn) {
 	if !k.rulesStale {
 		return
 	}
-	var rules tunnel.Restrictions
+	var rules host.Restrictions
 	for key, f := range k.frontends {
 		switch {
 		case f.L7:

@@ -20,7 +20,7 @@ import (
 	"causeway/internal/l4"
 	"causeway/lb"
 	"causeway/lb/routing"
-	"causeway/tunnel"
+	"causeway/tunnel/host"
 )
 
 var (
@@ -35,7 +35,7 @@ type node struct {
 	tables *table.Tables
 
 	mu     sync.Mutex
-	rules  tunnel.Restrictions
+	rules  host.Restrictions
 	err    error
 	outage string
 	resets []string
@@ -55,7 +55,7 @@ func start(t *testing.T, cilium bool, rulesErr error) *node {
 		Complete:    func() bool { return true },
 		Publish:     func(_ context.Context, open []identity.Bypass) { n.with(func() { n.open = open }) },
 		ProxyOutage: func() string { return n.outage },
-		SetRules: func(to tunnel.Restrictions, _ bool) (_ bool, err error) {
+		SetRules: func(to host.Restrictions, _ bool) (_ bool, err error) {
 			n.with(func() {
 				n.rules = to
 				err = n.err

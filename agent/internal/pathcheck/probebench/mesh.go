@@ -17,7 +17,7 @@ import (
 	"causeway/identity"
 	"causeway/internal/l4"
 	"causeway/lb"
-	"causeway/tunnel"
+	"causeway/tunnel/vxlan"
 )
 
 const (
@@ -85,7 +85,7 @@ func ipNet(p netip.Prefix) *net.IPNet {
 // loadDatapath creates the tunnel device, and loads a datapath that knows the
 // remote nodes.
 func loadDatapath(ctx context.Context, j job) (*datapath.Datapath, error) {
-	device, err := tunnel.EnsureVXLAN(tunnel.Config{Address: self.Address})
+	device, err := vxlan.Ensure(vxlan.Config{Address: self.Address})
 	if err != nil {
 		return nil, err
 	}

@@ -15,7 +15,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"causeway/tunnel"
+	"causeway/tunnel/vxlan"
 )
 
 // responderProcess controls a responder. Each line to its standard input is the
@@ -99,7 +99,7 @@ func (r *responder) listen() (err error) {
 	if err := configureUnderlay(responderAddress); err != nil {
 		return err
 	}
-	if r.conn, err = net.ListenUDP("udp4", &net.UDPAddr{Port: tunnel.DefaultPort}); err != nil {
+	if r.conn, err = net.ListenUDP("udp4", &net.UDPAddr{Port: vxlan.DefaultPort}); err != nil {
 		return err
 	}
 	raw, err := r.conn.SyscallConn()
@@ -140,5 +140,5 @@ func (r *responder) serve() {
 // send sends a packet from a node's address. A failure counts as packet loss.
 func (r *responder) send(node int, p packet) {
 	from := unix.PktInfo4(&unix.Inet4Pktinfo{Spec_dst: nodeAddress(node).As4()})
-	_, _, _ = r.conn.WriteMsgUDPAddrPort(p, from, netip.AddrPortFrom(self.Address, tunnel.DefaultPort))
+	_, _, _ = r.conn.WriteMsgUDPAddrPort(p, from, netip.AddrPortFrom(self.Address, vxlan.DefaultPort))
 }

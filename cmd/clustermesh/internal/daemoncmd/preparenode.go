@@ -11,6 +11,8 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/spf13/cobra"
+
 	"causeway/agent"
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/datapath"
@@ -18,9 +20,7 @@ import (
 	"causeway/k8s/cni"
 	"causeway/k8s/install"
 	"causeway/observe/api"
-	"causeway/tunnel"
-
-	"github.com/spf13/cobra"
+	"causeway/tunnel/host"
 )
 
 // NewPrepareNodeCommand returns "clustermesh prepare-node", which runs first in
@@ -104,7 +104,7 @@ datapath and stops the proxies, which disconnects pods networked by Causeway.`,
 }
 
 func checkKernel(out io.Writer) error {
-	if err := datapath.Check(tunnel.ProbeNftables); err != nil {
+	if err := datapath.Check(host.ProbeNftables); err != nil {
 		return err
 	}
 	_, err := fmt.Fprintln(out, "the kernel passes the agent's feature probes")

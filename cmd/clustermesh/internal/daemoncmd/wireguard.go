@@ -7,11 +7,11 @@ import (
 	"strconv"
 	"strings"
 
-	"causeway/cmd/clustermesh/internal/cli"
-	"causeway/tunnel"
-	"causeway/tunnel/transit/relay"
-
 	"github.com/spf13/cobra"
+
+	"causeway/cmd/clustermesh/internal/cli"
+	"causeway/tunnel/transit/relay"
+	"causeway/tunnel/wireguard"
 )
 
 // NewWireGuardCommand returns the hidden command that an agent starts if the
@@ -36,13 +36,13 @@ func NewWireGuardCommand(e *cli.Env) *cobra.Command {
 			}
 			trimMemory(c)
 			if len(args) == 3 {
-				return tunnel.ServeWireGuard(c.Context(), args[0], mtu, port, e.Err)
+				return wireguard.Serve(c.Context(), args[0], mtu, port, e.Err)
 			}
 			var slot uint8
 			if strings.HasSuffix(args[0], "1") { // A device's name ends in its slot.
 				slot = 1
 			}
-			return tunnel.ServeWireGuardWith(c.Context(), args[0], mtu, port, e.Err, relay.Binder(args[3], slot, slog.New(slog.NewTextHandler(e.Err, nil))))
+			return wireguard.ServeWith(c.Context(), args[0], mtu, port, e.Err, relay.Binder(args[3], slot, slog.New(slog.NewTextHandler(e.Err, nil))))
 		},
 	}
 }
