@@ -76,7 +76,7 @@ func (c *peerClient) call(ctx context.Context, p records.Peer, send func(*rpc.Li
 }
 
 func (c *peerClient) callAt(
-	ctx context.Context, p records.Peer, dial peernet.DialFunc, endpoints []string, send func(*rpc.Link) error,
+	ctx context.Context, p records.Peer, dial DialFunc, endpoints []string, send func(*rpc.Link) error,
 ) error {
 	pin, err := pinOf(p)
 	if err != nil {

@@ -308,7 +308,7 @@ func (s *Service) DialEtcdProxy(ctx context.Context, node, endpoint string) (net
 
 // StoreDialer returns the dialer for a peer's etcd. It remains valid while the
 // record's path does not change.
-func (s *Service) StoreDialer(p records.Peer) peernet.DialFunc {
+func (s *Service) StoreDialer(p records.Peer) DialFunc {
 	return s.network.Measured(p.Name(), s.client.dialerOf(p, ServiceStore))
 }
 

@@ -28,7 +28,7 @@ const (
 )
 
 // dialerOf returns the dialer for a service of a peer, on its record's path.
-func (c *peerClient) dialerOf(p records.Peer, service string) peernet.DialFunc {
+func (c *peerClient) dialerOf(p records.Peer, service string) DialFunc {
 	if !p.ByTransit() {
 		return c.network.DialTCP
 	}
@@ -133,3 +133,6 @@ func (e egressServer) Open(stream grpc.BidiStreamingServer[rpc.EgressMessage, rp
 	splice(stream, conn)
 	return nil
 }
+
+// DialFunc connects to a host:port.
+type DialFunc = peernet.DialFunc

@@ -13,7 +13,6 @@ import (
 	"causeway/clustermesh/gossip"
 	"causeway/clustermesh/peering"
 	"causeway/clustermesh/peering/addressplan"
-	"causeway/clustermesh/peering/internal/peernet"
 	"causeway/clustermesh/peering/peercheck"
 	"causeway/clustermesh/peering/records"
 	"causeway/clustermesh/table"
@@ -50,7 +49,7 @@ type Config struct {
 	// DialProxy connects to a node that forwards peers' etcds, at host:port.
 	DialProxy func(ctx context.Context, node, address string) (net.Conn, error)
 	// Dial, if not nil, opens the connections that probe a peer's TCP ports.
-	Dial peernet.DialFunc
+	Dial peering.DialFunc
 	// OpenStore, if not nil, replaces the etcd client of a channel.
 	OpenStore func(*Channel) kvstore.Store
 	// Follow returns a Follower that syncs a channel into the tables.
@@ -72,7 +71,7 @@ type Config struct {
 	// respond. It may be nil.
 	CheckNodes func(ctx context.Context, cluster string) (detail, cause string)
 	// StoreDialer returns the dialer for a peer's etcd. Nil dials directly.
-	StoreDialer func(records.Peer) peernet.DialFunc
+	StoreDialer func(records.Peer) peering.DialFunc
 	// TransitStatus describes the link to a transit peer, and OwnTransit returns
 	// this cluster's transit addresses. Both are called only for transit peers.
 	TransitStatus func(cluster string) transit.PeerStatus

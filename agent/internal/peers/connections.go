@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"causeway/clustermesh/peering/internal/peernet"
+	"causeway/clustermesh/peering"
 	"causeway/kvstore"
 	"causeway/kvstore/etcd"
 )
@@ -15,7 +15,7 @@ import (
 // connTracker tracks the TCP connections to a peer's etcd. Closing them makes the
 // client reconnect with the current certificate, and resume its watches.
 type connTracker struct {
-	dialer peernet.DialFunc
+	dialer peering.DialFunc
 	open   sync.Map
 }
 

@@ -14,7 +14,7 @@ import (
 	"strings"
 	"time"
 
-	"causeway/clustermesh/peering/internal/peernet"
+	"causeway/clustermesh/peering"
 	"causeway/clustermesh/peering/records"
 	"causeway/identity"
 	"causeway/identity/pki"
@@ -105,7 +105,7 @@ func (l *linkProbe) dialTCP(ctx context.Context, address string) checkResult {
 	return dialTCP(ctx, l.cfg.dial, address, l.packetTimeout(checkTimeout))
 }
 
-func dialTCP(ctx context.Context, dial peernet.DialFunc, address string, timeout time.Duration) checkResult {
+func dialTCP(ctx context.Context, dial peering.DialFunc, address string, timeout time.Duration) checkResult {
 	return resultOf(address+"/tcp", endpointcheck.Connect(ctx, timeout, func(ctx context.Context) (string, error) {
 		conn, err := dial(ctx, address)
 		if err == nil {
@@ -362,7 +362,7 @@ func (l *linkProbe) dropped(ctx context.Context, addresses []string) bool {
 	return dropped(ctx, l.cfg.dial, addresses, l.packetTimeout(checkTimeout))
 }
 
-func dropped(ctx context.Context, dial peernet.DialFunc, addresses []string, timeout time.Duration) bool {
+func dropped(ctx context.Context, dial peering.DialFunc, addresses []string, timeout time.Duration) bool {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	silent := make(chan bool, len(addresses))

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"causeway/clustermesh/peering/internal/peernet"
+	"causeway/clustermesh/peering"
 	"causeway/clustermesh/peering/records"
 	"causeway/internal/wait/rtt"
 	"causeway/tunnel/transit"
@@ -100,7 +100,7 @@ func transportName(transport string) string {
 }
 
 // dialStore connects to the peer's etcd on the peer's path.
-func (cfg *Config) dialStore(peer records.Peer) peernet.DialFunc {
+func (cfg *Config) dialStore(peer records.Peer) peering.DialFunc {
 	if cfg.StoreDialer == nil {
 		return dialDirect
 	}
