@@ -20,7 +20,7 @@ import (
 	"causeway/clustermesh/table/tabletest"
 	"causeway/identity"
 	"causeway/k8s"
-	"causeway/kvstore/etcd"
+	"causeway/kvstore/fake"
 	"causeway/tunnel/transit"
 )
 
@@ -90,7 +90,7 @@ func TestNothingIsStaleUntilKubernetesIsRead(t *testing.T) {
 	}
 	log := slog.New(slog.DiscardHandler)
 	r := new(runner)
-	etcd := etcd.NewMemory()
+	etcd := fake.NewMemory()
 	store := &storePart{etcd: etcd, channels: peers.NewChannels(&peers.Channel{Cluster: "east", ID: 1, Store: etcd})}
 	node := &nodePart{info: identity.Node{
 		Cluster: "east", ClusterID: 1, Name: "node1", Address: netip.MustParseAddr("172.29.1.11"),

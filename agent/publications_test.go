@@ -16,7 +16,7 @@ import (
 	"causeway/identity"
 	"causeway/internal/dev/testenv/bubble"
 	"causeway/kvstore"
-	"causeway/kvstore/etcd"
+	"causeway/kvstore/fake"
 )
 
 func TestABacklogOfPublicationsIsWrittenSoonAfterAnOutage(t *testing.T) {
@@ -26,14 +26,14 @@ func TestABacklogOfPublicationsIsWrittenSoonAfterAnOutage(t *testing.T) {
 func testBacklog(t *testing.T) {
 	const backlog = 500
 	tables := tabletest.New(t)
-	store := etcd.NewMemory()
+	store := fake.NewMemory()
 	node := identity.Node{
 		Cluster: "east", ClusterID: 1, Name: "node1", Address: netip.MustParseAddr("172.29.1.11"),
 		Instance: "instance-0123456789", PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.1.1.0/24")},
 		Incarnation: 1,
 	}
 	store.Disconnect()
-	publisher := &clustermesh.Publisher{Store: etcd.Waiting{Memory: store}, Node: node}
+	publisher := &clustermesh.Publisher{Store: fake.Waiting{Memory: store}, Node: node}
 	r := reconcile.New("publications", tables, tables.Publications, publisher,
 		func(identity.ClusterID) bool { return true }, slog.New(slog.DiscardHandler))
 	publications := []table.Publication{

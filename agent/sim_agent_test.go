@@ -30,7 +30,7 @@ import (
 	"causeway/internal/version"
 	"causeway/internal/wait"
 	"causeway/kvstore"
-	"causeway/kvstore/etcd"
+	"causeway/kvstore/fake"
 	"causeway/lb"
 	"causeway/observe/api"
 	"causeway/testbed/sim/history"
@@ -50,7 +50,7 @@ type simAgent struct {
 	started     chan struct{}
 	ended       chan error
 	podsChanged chan struct{}
-	etcd        *etcd.Memory
+	etcd        *fake.Memory
 	client      *api.Client
 	// listed has the backends that were last copied from the API server.
 	listed map[string]lb.Backend

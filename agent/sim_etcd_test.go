@@ -21,6 +21,7 @@ import (
 	"causeway/internal/wait"
 	"causeway/kvstore"
 	"causeway/kvstore/etcd"
+	"causeway/kvstore/fake"
 )
 
 // simEtcd is a cluster's etcd with its users. It implements peering.Administrator.
@@ -30,19 +31,19 @@ type simEtcd struct {
 	address netip.AddrPort
 	ca      *pki.Authority
 	// root is never disconnected.
-	root     *etcd.Memory
+	root     *fake.Memory
 	listener net.Listener
 
 	mu   sync.Mutex
 	down bool
 	// clients has the machine of each client, which is nil for the controller.
-	clients map[*etcd.Memory]*simMachine
+	clients map[*fake.Memory]*simMachine
 	users   map[string]string
 	// readers are woken when the users change.
 	readers map[chan struct{}]bool
 	ring    gossip.Ring
 
-	snapshot      *etcd.MemorySnapshot
+	snapshot      *fake.MemorySnapshot
 	snapshotUsers map[string]string
 }
 
@@ -50,8 +51,8 @@ func newSimEtcd(w *simWorld, cluster string, ip netip.Addr) *simEtcd {
 	ca, err := pki.NewAuthority(cluster, time.Now())
 	w.must(err)
 	e := &simEtcd{
-		world: w, cluster: cluster, address: netip.AddrPortFrom(ip, 2379), ca: ca, root: etcd.NewMemory(),
-		clients: map[*etcd.Memory]*simMachine{}, users: map[string]string{}, readers: map[chan struct{}]bool{},
+		world: w, cluster: cluster, address: netip.AddrPortFrom(ip, 2379), ca: ca, root: fake.NewMemory(),
+		clients: map[*fake.Memory]*simMachine{}, users: map[string]string{}, readers: map[chan struct{}]bool{},
 		ring: gossip.Ring{At: 1, Keys: [][]byte{bytes.Repeat([]byte{1}, 32)}},
 	}
 	w.must(castore.Put(w.ctx, e.root, ca))
@@ -87,7 +88,7 @@ func (e *simEtcd) close() {
 	}
 }
 
-func (e *simEtcd) client(m *simMachine) *etcd.Memory {
+func (e *simEtcd) client(m *simMachine) *fake.Memory {
 	client := e.root.Client()
 	e.mu.Lock()
 	e.clients[client] = m
@@ -203,7 +204,7 @@ func (e *simEtcd) selection(user string) (s etcd.Selection, ok bool) {
 
 // simPeerStore is a peer's client, which needs a user and is subject to the read filter.
 type simPeerStore struct {
-	*etcd.Memory
+	*fake.Memory
 	etcd *simEtcd
 	user func() string
 }

@@ -19,7 +19,7 @@ import (
 	"causeway/internal/dev/testenv/bubble"
 	"causeway/internal/l4"
 	"causeway/kvstore"
-	"causeway/kvstore/etcd"
+	"causeway/kvstore/fake"
 	"causeway/lb"
 )
 
@@ -29,7 +29,7 @@ const waitTimeout = 10 * time.Second
 // mesh is an agent's view of a peer cluster "west" (ID 2), seen from "east" (ID 1).
 type mesh struct {
 	t        *testing.T
-	west     *etcd.Memory
+	west     *fake.Memory
 	tables   *table.Tables
 	refusals *table.Refusals
 	follower *Follower
@@ -37,7 +37,7 @@ type mesh struct {
 
 func newMesh(t *testing.T, change ...func(*FollowerConfig)) *mesh {
 	t.Helper()
-	m := &mesh{t: t, west: etcd.NewMemory(), refusals: table.NewRefusals()}
+	m := &mesh{t: t, west: fake.NewMemory(), refusals: table.NewRefusals()}
 	var err error
 	if m.tables, err = table.NewTables(); err != nil {
 		t.Fatal(err)

@@ -24,6 +24,7 @@ import (
 	"causeway/internal/dev/testenv/port"
 	"causeway/kvstore"
 	"causeway/kvstore/etcd"
+	"causeway/kvstore/server"
 )
 
 // serverEnv makes the test binary run an etcd server in a directory instead of
@@ -42,7 +43,7 @@ func serverMain(dir string) int {
 	defer stop()
 	cert := filepath.Join(dir, "cert.pem")
 	key := filepath.Join(dir, "key.pem")
-	err := etcd.Serve(ctx, etcd.ServerConfig{
+	err := server.Serve(ctx, server.Config{
 		DataDir: filepath.Join(dir, "data"), ListenClient: os.Getenv(serverEnv + "_LISTEN"), UnsafeNoFsync: true,
 		LogLevel: "error",
 		CAFile:   cert, CertFile: cert, KeyFile: key, Ready: func(net.Addr) { fmt.Println("ready") },

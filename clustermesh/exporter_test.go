@@ -22,6 +22,7 @@ import (
 	"causeway/internal/l4"
 	"causeway/kvstore"
 	"causeway/kvstore/etcd"
+	"causeway/kvstore/fake"
 	"causeway/kvstore/journal"
 	"causeway/lb"
 )
@@ -191,9 +192,9 @@ func wantPublished(t testing.TB, s kvstore.Store, when string, want map[string]s
 }
 
 // newEast returns a store that belongs to east.
-func newEast(t testing.TB) *etcd.Memory {
+func newEast(t testing.TB) *fake.Memory {
 	t.Helper()
-	s := etcd.NewMemory()
+	s := fake.NewMemory()
 	t.Cleanup(func() { s.Close() })
 	putEast(t, s)
 	return s
@@ -362,7 +363,7 @@ func TestNothingIsTakenForGoneBeforeKubernetesHasSaidAll(t *testing.T) {
 // An agent configured with another cluster's etcd does not modify it.
 func TestAForeignStoreIsNotWrittenTo(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		store := etcd.NewMemory()
+		store := fake.NewMemory()
 		defer store.Close()
 		west := eastInfo
 		west.Name = "west"

@@ -20,7 +20,7 @@ import (
 	"causeway/internal/dev/testenv/bubble"
 	"causeway/internal/l4"
 	"causeway/kvstore"
-	"causeway/kvstore/etcd"
+	"causeway/kvstore/fake"
 	"causeway/lb"
 )
 
@@ -253,7 +253,7 @@ func TestNothingIsPrunedForAStoreThatHasJustBegun(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		m := stopped(t)
 		var synced atomic.Bool
-		m.west = etcd.NewMemory()
+		m.west = fake.NewMemory()
 		m.follower.Store, m.follower.Synced = m.west.Client(), func() { synced.Store(true) }
 		tabletest.Run(t, m.follower.Run)
 		synctest.Wait()
@@ -287,7 +287,7 @@ func TestRefusalsAreBoundedInSize(t *testing.T) {
 
 func TestWhatOthersDidToTheNodesOwnEntriesIsUndone(t *testing.T) {
 	l, tables := startLocal(t)
-	store := etcd.NewMemory()
+	store := fake.NewMemory()
 	f := NewFollower(FollowerConfig{
 		Cluster: "east", ID: 1, Self: identity.NodeName{Cluster: "east", Node: "node1"}, Store: store.Client(),
 		Tables: tables, Refusals: table.NewRefusals(),
@@ -376,7 +376,7 @@ func TestThePublisherDoesNotWaitForAStoreThatIsAway(t *testing.T) {
 }
 
 func testPublisherDoesNotWait(t *testing.T) {
-	store := etcd.NewMemory()
+	store := fake.NewMemory()
 	p := publisher(&blockingStore{store}, "instance-one-0123456789")
 	store.Disconnect()
 	start := time.Now()
@@ -393,7 +393,7 @@ func testPublisherDoesNotWait(t *testing.T) {
 
 // blockingStore is a store that blocks requests during an outage, as etcd's
 // client does.
-type blockingStore struct{ *etcd.Memory }
+type blockingStore struct{ *fake.Memory }
 
 func (s *blockingStore) Create(ctx context.Context, key string, value []byte, opts ...kvstore.PutOption) error {
 	err := s.Memory.Create(ctx, key, value, opts...)
@@ -405,7 +405,7 @@ func (s *blockingStore) Create(ctx context.Context, key string, value []byte, op
 
 func TestANameTakenDuringAnOutageIsLeftToItsNewOwner(t *testing.T) {
 	ctx := context.Background()
-	store := etcd.NewMemory()
+	store := fake.NewMemory()
 	first := publisher(store, "instance-one-0123456789")
 	second := publisher(store.Client(), "instance-two-0123456789")
 	info := table.Publication{Key: identity.ClusterKey, Value: string(identity.EncodeCluster(identity.ClusterInfo{
@@ -422,7 +422,7 @@ func TestANameTakenDuringAnOutageIsLeftToItsNewOwner(t *testing.T) {
 		}
 	}
 	store.Disconnect()
-	second.Store.(*etcd.Memory).ExpireLeases()
+	second.Store.(*fake.Memory).ExpireLeases()
 	for _, pub := range []table.Publication{info, nodeOf(second)} {
 		if err := second.Update(ctx, pub); err != nil {
 			t.Fatal(err)

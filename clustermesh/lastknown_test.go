@@ -18,7 +18,7 @@ import (
 	"causeway/identity"
 	"causeway/internal/dev/testenv/bubble"
 	"causeway/internal/l4"
-	"causeway/kvstore/etcd"
+	"causeway/kvstore/fake"
 	"causeway/kvstore/journal"
 	"causeway/lb"
 )
@@ -31,13 +31,13 @@ type restarts struct {
 	claims *Claims
 	stop   func()
 	// client is the current run's connection to west.
-	client           *etcd.Memory
+	client           *fake.Memory
 	synced, restored atomic.Bool
 }
 
 // newRestarts starts an agent that reads two nodes, each with a pod.
 func newRestarts(t *testing.T) *restarts {
-	r := &restarts{mesh: &mesh{t: t, west: etcd.NewMemory()}, dir: t.TempDir(), stop: func() {}}
+	r := &restarts{mesh: &mesh{t: t, west: fake.NewMemory()}, dir: t.TempDir(), stop: func() {}}
 	t.Cleanup(func() { r.stop() })
 	r.putCluster()
 	r.putNode(node("node1", "172.29.2.11", "10.2.1.0/24"))

@@ -8,7 +8,7 @@ import (
 
 	"causeway/identity"
 	"causeway/internal/l4"
-	"causeway/kvstore/etcd"
+	"causeway/kvstore/fake"
 	"causeway/lb"
 )
 
@@ -25,7 +25,7 @@ func (m *mesh) gossip(a identity.Address, withdrawn bool) {
 // syncedMesh returns a mesh whose follower has synced with a store of two nodes.
 func syncedMesh(t *testing.T) *mesh {
 	m := stopped(t)
-	m.west = etcd.NewMemory()
+	m.west = fake.NewMemory()
 	t.Cleanup(func() { m.west.Close() })
 	m.follower.Store = m.west
 	m.apply(5, true, clusterEvent(), nodeEvent(node("node1", "172.29.2.11", "10.2.1.0/24")),

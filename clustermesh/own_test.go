@@ -15,7 +15,7 @@ import (
 	"causeway/identity"
 	"causeway/internal/l4"
 	"causeway/kvstore"
-	"causeway/kvstore/etcd"
+	"causeway/kvstore/fake"
 	"causeway/lb"
 )
 
@@ -277,7 +277,7 @@ func publisher(store kvstore.Store, instance string) *Publisher {
 
 func TestAMachineCannotTakeAnothersName(t *testing.T) {
 	ctx := context.Background()
-	store := etcd.NewMemory()
+	store := fake.NewMemory()
 	nodeOf := func(p *Publisher) table.Publication {
 		return table.Publication{
 			Key: identity.NodeKey("east", "node1"), Value: string(identity.EncodeNode(p.Node)), Leased: true,
@@ -316,7 +316,7 @@ func TestAMachineCannotTakeAnothersName(t *testing.T) {
 
 func TestANodeDoesNotWriteIntoAnotherClustersStore(t *testing.T) {
 	ctx := context.Background()
-	store := etcd.NewMemory()
+	store := fake.NewMemory()
 	west := identity.ClusterInfo{
 		Name: "west", ID: 2, PodCIDRs: prefixes("10.2.0.0/16"),
 		ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("100.64.128.0/18")}, Version: "1",

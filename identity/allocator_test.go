@@ -12,14 +12,14 @@ import (
 
 	"causeway/internal/dev/testenv"
 	"causeway/kvstore"
-	"causeway/kvstore/etcd"
+	"causeway/kvstore/fake"
 )
 
 // opener opens clients of one store, one per simulated agent.
 type opener func() kvstore.Store
 
-func memory(t *testing.T) (*etcd.Memory, opener) {
-	m := etcd.NewMemory()
+func memory(t *testing.T) (*fake.Memory, opener) {
+	m := fake.NewMemory()
 	t.Cleanup(func() { m.Close() })
 	return m, func() kvstore.Store {
 		c := m.Client()

@@ -17,6 +17,7 @@ import (
 	"causeway/internal/dev/testenv/port"
 	"causeway/kvstore"
 	"causeway/kvstore/etcd"
+	"causeway/kvstore/server"
 )
 
 // realEtcd starts a real etcd server and returns an opener for it.
@@ -27,7 +28,7 @@ func realEtcd(t *testing.T) opener {
 	done := make(chan error, 1)
 	ctx, stop := context.WithCancel(context.Background())
 	go func() {
-		done <- etcd.Serve(ctx, etcd.ServerConfig{
+		done <- server.Serve(ctx, server.Config{
 			DataDir: filepath.Join(t.TempDir(), "etcd"), ListenClient: port.Reserve(t), UnsafeNoFsync: true,
 			LogLevel: "error",
 			CAFile:   cert, CertFile: cert, KeyFile: key, Ready: func(a net.Addr) { ready <- a },

@@ -17,13 +17,13 @@ import (
 	"testing"
 	"time"
 
+	"k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/rest"
+
 	"causeway/identity/pki"
 	"causeway/internal/dev/testenv"
 	"causeway/internal/dev/testenv/port"
-	"causeway/kvstore/etcd"
-
-	"k8s.io/client-go/kubernetes"
-	"k8s.io/client-go/rest"
+	"causeway/kvstore/server"
 )
 
 // apiServer is a real kube-apiserver on loopback, with its own etcd.
@@ -96,7 +96,7 @@ func (s *apiServer) startEtcd(t testing.TB) {
 	ready := make(chan net.Addr, 1)
 	done := make(chan error, 1)
 	go func() {
-		done <- etcd.Serve(ctx, etcd.ServerConfig{
+		done <- server.Serve(ctx, server.Config{
 			DataDir: s.file("etcd"), ListenClient: "127.0.0.1:0",
 			CAFile: s.file("ca.crt"), CertFile: s.file("server.crt"), KeyFile: s.file("server.key"), UnsafeNoFsync: true, LogLevel: "error",
 			Ready: func(a net.Addr) { ready <- a },

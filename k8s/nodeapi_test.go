@@ -24,6 +24,7 @@ import (
 	"causeway/identity/spiffe/svid"
 	"causeway/internal/dev/testenv"
 	"causeway/kvstore/etcd"
+	"causeway/kvstore/fake"
 )
 
 // nodeAPIBed is a real API server with the node API's objects in "default".
@@ -77,7 +78,7 @@ func (b nodeAPIBed) authenticate(ctx context.Context, token string) (string, err
 // serve runs a controller's node API, and returns its signer for the token's node.
 func (b nodeAPIBed) serve(token string) svid.Authority {
 	log := slog.New(slog.DiscardHandler)
-	etcd := etcd.NewMemory()
+	etcd := fake.NewMemory()
 	b.Cleanup(func() { etcd.Close() })
 	issuer, err := svid.NewIssuer(svid.Config{
 		TrustDomain: "east.mesh", TTL: time.Hour, Store: &svid.EtcdStore{Etcd: etcd, Cluster: "east"}, Etcd: etcd,

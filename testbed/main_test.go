@@ -16,15 +16,15 @@ import (
 	"testing"
 	"time"
 
+	"go.uber.org/goleak"
+	"sigs.k8s.io/yaml"
+
 	"causeway/agent"
 	"causeway/identity/pki"
 	"causeway/internal/dev/testenv"
-	"causeway/kvstore/etcd"
+	"causeway/kvstore/server"
 	"causeway/observe/api"
 	"causeway/testbed/internal/bedtest"
-
-	"go.uber.org/goleak"
-	"sigs.k8s.io/yaml"
 )
 
 // The test binary acts as its beds' clustermesh, with real etcd and fake agents.
@@ -81,7 +81,7 @@ func runTestKVStore(f map[string]string) error {
 		return err
 	}
 	file := func(name string) string { return filepath.Join(f["pki"], name) }
-	return etcd.Serve(context.Background(), etcd.ServerConfig{
+	return server.Serve(context.Background(), server.Config{
 		DataDir: f["data-dir"], ListenClient: f["listen-client"], CAFile: file("ca.crt"), CertFile: file("server.crt"), KeyFile: file("server.key"), UnsafeNoFsync: true,
 	})
 }

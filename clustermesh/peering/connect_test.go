@@ -15,6 +15,7 @@ import (
 	"causeway/identity/pki"
 	"causeway/kvstore"
 	"causeway/kvstore/etcd"
+	"causeway/kvstore/fake"
 )
 
 func TestConnect(t *testing.T) {
@@ -220,10 +221,10 @@ func TestDisconnectSaysWhatIsMissing(t *testing.T) {
 		t.Error("the record is gone though the user is not")
 	}
 	east.noAdmin = nil
-	east.Store.(*etcd.Memory).Disconnect()
+	east.Store.(*fake.Memory).Disconnect()
 	_, err = east.Disconnect(t.Context(), "west", true)
 	wantError(t, err, "the local etcd is required, so nothing was changed")
-	east.Store.(*etcd.Memory).Reconnect()
+	east.Store.(*fake.Memory).Reconnect()
 	done, err := east.Disconnect(t.Context(), "west", true)
 	if err != nil || done.Told || west.state("east") != records.Connected {
 		t.Errorf("forced: %+v, %v; west says %s", done, err, west.state("east"))

@@ -15,12 +15,12 @@ import (
 	"causeway/identity"
 	"causeway/internal/dev/testenv"
 	"causeway/internal/intent"
-	"causeway/kvstore/etcd"
+	"causeway/kvstore/fake"
 )
 
 // cutOff disconnects the nodes that are added from now on from etcd.
 func (g *holderCluster) cutOff() {
-	store := g.Store.(*etcd.Memory).Client()
+	store := g.Store.(*fake.Memory).Client()
 	store.Disconnect()
 	g.t.Cleanup(func() { store.Close() })
 	g.prepare = append(g.prepare, func(s *Service) { s.Store = store })
@@ -87,7 +87,7 @@ func TestConnectAvoidsANodeWithoutEtcd(t *testing.T) {
 	t.Parallel()
 	east := newCluster(t, "east", 1)
 	west := newCluster(t, "west", 2)
-	store := east.Store.(*etcd.Memory).Client()
+	store := east.Store.(*fake.Memory).Client()
 	t.Cleanup(func() { store.Close() })
 	node2 := newCluster(t, "east", 1, func(c *cluster) {
 		c.Store = store

@@ -38,7 +38,7 @@ import (
 	"causeway/internal/dev/testenv/fuzzdoc"
 	"causeway/internal/scope"
 	"causeway/kvstore"
-	"causeway/kvstore/etcd"
+	"causeway/kvstore/fake"
 )
 
 // handlers feeds encoded requests to the API. Its dialer is disabled.
@@ -54,7 +54,7 @@ const tokenID = "aaaaaaaaaaaaa"
 func newHandlers(f *testing.F) *handlers {
 	c := bareCluster(f, "west", 2)
 	c.authority = mustGet[*pki.Authority](f)(pki.NewAuthority("west", time.Now()))
-	store := etcd.NewMemory()
+	store := fake.NewMemory()
 	f.Cleanup(func() { store.Close() })
 	c.Store = store
 	c.endpoint = "192.0.2.1:7958"

@@ -38,6 +38,8 @@ import (
 	"causeway/internal/dev/testenv/port"
 	"causeway/kvstore"
 	"causeway/kvstore/etcd"
+	"causeway/kvstore/fake"
+	"causeway/kvstore/server"
 )
 
 // serverEnv makes the test binary run an etcd server, with the certificates of a directory, instead of the tests.
@@ -53,7 +55,7 @@ func TestMain(m *testing.M) {
 func serverMain(dir string) int {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	defer stop()
-	cfg := etcd.ServerConfig{
+	cfg := server.Config{
 		DataDir: filepath.Join(dir, "data"), ListenClient: os.Getenv(serverEnv + "_LISTEN"), UnsafeNoFsync: true,
 		LogLevel: "error",
 		CAFile:   filepath.Join(dir, "ca.crt"), CertFile: filepath.Join(dir, "server.crt"),
@@ -61,7 +63,7 @@ func serverMain(dir string) int {
 		Ready:   func(net.Addr) { fmt.Println("ready") },
 		Filter:  peerstore.ReadFilter{}, Limited: func(user string) bool { _, peer := pki.ClusterOf(user); return peer },
 	}
-	if err := etcd.Serve(ctx, cfg); err != nil {
+	if err := server.Serve(ctx, cfg); err != nil {
 		fmt.Println(err)
 		return 1
 	}
@@ -136,7 +138,7 @@ type cluster struct {
 func newCluster(t testing.TB, name string, id identity.ClusterID, change ...func(*cluster)) *cluster {
 	c := bareCluster(t, name, id)
 	c.authority = mustGet[*pki.Authority](t)(pki.NewAuthority(name, time.Now()))
-	memory := etcd.NewMemory()
+	memory := fake.NewMemory()
 	t.Cleanup(func() { memory.Close() })
 	c.Store = memory
 	c.Administer = func(context.Context, *pki.Authority) (peerstore.Administrator, error) {
@@ -329,7 +331,7 @@ func (c *cluster) state(name string) records.State {
 // readers lists the peers' etcd users.
 func (c *cluster) readers() []string {
 	c.t.Helper()
-	if _, memory := c.Store.(*etcd.Memory); memory {
+	if _, memory := c.Store.(*fake.Memory); memory {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		return slices.Sorted(maps.Keys(c.users))

@@ -29,6 +29,7 @@ import (
 	"causeway/internal/dev/testenv"
 	"causeway/internal/dev/testenv/port"
 	"causeway/kvstore/etcd"
+	"causeway/kvstore/fake"
 )
 
 // TestConnectRefused checks the errors for invalid tokens, and that nothing is
@@ -423,14 +424,14 @@ func TestOwnStoreAway(t *testing.T) {
 	west := newCluster(t, "west", 2)
 	east := newCluster(t, "east", 1)
 	text := west.token(tokens.Options{})
-	west.Store.(*etcd.Memory).Disconnect()
+	west.Store.(*fake.Memory).Disconnect()
 	_, err := east.connect(text, ConnectOptions{})
 	wantError(t, err, "cluster west is not responding: its etcd is unavailable; try again")
-	west.Store.(*etcd.Memory).Reconnect()
-	east.Store.(*etcd.Memory).Disconnect()
+	west.Store.(*fake.Memory).Reconnect()
+	east.Store.(*fake.Memory).Disconnect()
 	_, err = east.connect(text, ConnectOptions{})
 	wantError(t, err, "local etcd")
-	east.Store.(*etcd.Memory).Reconnect()
+	east.Store.(*fake.Memory).Reconnect()
 	if _, err := east.connect(text, ConnectOptions{}); err != nil {
 		t.Fatal(err)
 	}

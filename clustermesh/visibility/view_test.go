@@ -10,7 +10,7 @@ import (
 	"causeway/internal/l4"
 	"causeway/internal/scope"
 	"causeway/kvstore"
-	"causeway/kvstore/etcd"
+	"causeway/kvstore/fake"
 	"causeway/lb"
 	"causeway/policy"
 )
@@ -139,7 +139,7 @@ func TestBackendsOfHiddenNamespacesAreRemoved(t *testing.T) {
 }
 
 func TestList(t *testing.T) {
-	store := etcd.NewMemory()
+	store := fake.NewMemory()
 	defer store.Close()
 	put := func(key, value string) { must(0, store.Put(t.Context(), key, []byte(value))) }
 	for _, namespace := range []string{"web", "secret", "local"} {

@@ -9,13 +9,13 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"causeway/k8s/objects"
-	"causeway/kvstore/etcd"
+	"causeway/kvstore/fake"
 	"causeway/lb/gateway/routepolicy"
 	"causeway/lb/routing"
 )
 
 func TestPoliciesOutliveTheirCRD(t *testing.T) {
-	store := etcd.NewMemory()
+	store := fake.NewMemory()
 	defer store.Close()
 	var crd types.UID
 	var failure error

@@ -20,13 +20,13 @@ import (
 	"testing"
 	"time"
 
+	"k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/rest"
+
 	"causeway/identity/pki"
 	"causeway/internal/dev/testenv"
 	"causeway/internal/dev/testenv/port"
-	"causeway/kvstore/etcd"
-
-	"k8s.io/client-go/kubernetes"
-	"k8s.io/client-go/rest"
+	"causeway/kvstore/server"
 )
 
 // controlPlane is a real kube-apiserver and kube-controller-manager on
@@ -101,7 +101,7 @@ func startControlPlane(t *testing.T) *controlPlane {
 	ready := make(chan net.Addr, 1)
 	ended := make(chan error, 1)
 	go func() {
-		ended <- etcd.Serve(ctx, etcd.ServerConfig{
+		ended <- server.Serve(ctx, server.Config{
 			DataDir: file("etcd"), ListenClient: storeAddress, CAFile: file("pki/ca.crt"), CertFile: file("pki/server.crt"), KeyFile: file("pki/server.key"),
 			UnsafeNoFsync: true, LogLevel: "error", Ready: func(a net.Addr) { ready <- a },
 		})

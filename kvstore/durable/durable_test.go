@@ -15,7 +15,7 @@ import (
 	"causeway/internal/dev/testenv/bubble"
 	"causeway/kvstore"
 	"causeway/kvstore/batch"
-	"causeway/kvstore/etcd"
+	"causeway/kvstore/fake"
 	"causeway/kvstore/standing"
 )
 
@@ -24,14 +24,14 @@ const prefix = "set/"
 type node struct {
 	*Set
 	t     *testing.T
-	store *etcd.Memory
+	store *fake.Memory
 }
 
-func onEtcd(t *testing.T, test func(t *testing.T, etcd *etcd.Memory)) {
-	bubble.Test(t, func(t *testing.T) { test(t, etcd.NewMemory()) })
+func onEtcd(t *testing.T, test func(t *testing.T, etcd *fake.Memory)) {
+	bubble.Test(t, func(t *testing.T) { test(t, fake.NewMemory()) })
 }
 
-func start(t *testing.T, etcd *etcd.Memory, prepare ...func(*Set)) node {
+func start(t *testing.T, etcd *fake.Memory, prepare ...func(*Set)) node {
 	n := node{t: t, store: etcd.Client()}
 	n.Set = New(Config{Prefix: prefix, Store: n.store, Log: slog.New(slog.DiscardHandler)})
 	for _, f := range prepare {
@@ -75,7 +75,7 @@ func format(values map[string][]byte) string {
 }
 
 // expect compares the nodes, and the values in etcd.
-func expect(t *testing.T, etcd *etcd.Memory, want string, nodes ...node) {
+func expect(t *testing.T, etcd *fake.Memory, want string, nodes ...node) {
 	t.Helper()
 	settle()
 	entries, _ := etcd.List(t.Context(), prefix)
@@ -97,7 +97,7 @@ func expect(t *testing.T, etcd *etcd.Memory, want string, nodes ...node) {
 }
 
 func TestChangeThroughAStaleNodeLosesNothing(t *testing.T) {
-	onEtcd(t, func(t *testing.T, etcd *etcd.Memory) {
+	onEtcd(t, func(t *testing.T, etcd *fake.Memory) {
 		current := start(t, etcd)
 		stale := start(t, etcd)
 		current.set("deleted=1", "edited=1", "same=1")
@@ -114,7 +114,7 @@ func TestChangeThroughAStaleNodeLosesNothing(t *testing.T) {
 }
 
 func TestRestoredEtcdRevertsNothing(t *testing.T) {
-	onEtcd(t, func(t *testing.T, etcd *etcd.Memory) {
+	onEtcd(t, func(t *testing.T, etcd *fake.Memory) {
 		n := start(t, etcd)
 		n.set("a=1", "b=1")
 		snapshot := etcd.Snapshot()
@@ -127,7 +127,7 @@ func TestRestoredEtcdRevertsNothing(t *testing.T) {
 }
 
 // writeUnstamped writes the old format: the values, and then a mark with only a version.
-func writeUnstamped(t *testing.T, etcd *etcd.Memory, version int64, ops ...kvstore.Op) {
+func writeUnstamped(t *testing.T, etcd *fake.Memory, version int64, ops ...kvstore.Op) {
 	t.Helper()
 	ops = append(ops, put(markName, fmt.Sprintf(`{"version":%d}`, version)))
 	if err := etcd.Txn(t.Context(), nil, ops); err != nil {
@@ -149,7 +149,7 @@ func put(key, value string) kvstore.Op {
 }
 
 func TestUnstampedSetsOpen(t *testing.T) {
-	onEtcd(t, func(t *testing.T, etcd *etcd.Memory) {
+	onEtcd(t, func(t *testing.T, etcd *fake.Memory) {
 		writeUnstamped(t, etcd, 5, put("a", "1"), put("b", "1"))
 		missedADeletion := func(s *Set) { s.Restore(whole(map[string][]byte{"a": []byte("1"), "gone": []byte("1")}, 4)) }
 		n := start(t, etcd, missedADeletion)
@@ -171,7 +171,7 @@ func TestUnstampedSetsOpen(t *testing.T) {
 }
 
 func TestLostCopyTrustsNoEmptyEtcd(t *testing.T) {
-	onEtcd(t, func(t *testing.T, etcd *etcd.Memory) {
+	onEtcd(t, func(t *testing.T, etcd *fake.Memory) {
 		n := start(t, etcd, (*Set).Expect)
 		if _, state := n.Current(); state != standing.Unknown || !n.Stranded() {
 			t.Errorf("the state is %s", state)
@@ -184,7 +184,7 @@ func TestLostCopyTrustsNoEmptyEtcd(t *testing.T) {
 
 // wiping loses etcd's data after one transaction.
 type wiping struct {
-	*etcd.Memory
+	*fake.Memory
 	after int
 }
 
@@ -204,7 +204,7 @@ func TestLossDuringAWriteBackDeletesNothing(t *testing.T) {
 	}
 
 	for after := 1; after <= 4; after++ {
-		onEtcd(t, func(t *testing.T, etcd *etcd.Memory) {
+		onEtcd(t, func(t *testing.T, etcd *fake.Memory) {
 			n := start(t, etcd, func(s *Set) {
 				s.cfg.Store = &wiping{etcd, after}
 				s.Restore(whole(values, 4))
@@ -215,7 +215,7 @@ func TestLossDuringAWriteBackDeletesNothing(t *testing.T) {
 }
 
 func TestSetWithoutASecretWaitsForIt(t *testing.T) {
-	onEtcd(t, func(t *testing.T, etcd *etcd.Memory) {
+	onEtcd(t, func(t *testing.T, etcd *fake.Memory) {
 		saved := Copy{Entries: map[string]Entry{"route": {Value: []byte("1"), Version: 9}, "secret": {Withheld: true, Version: 9}}}
 		n := start(t, etcd, func(s *Set) { s.Restore(saved) })
 		if _, err := etcd.Get(t.Context(), prefix+markName); err == nil {
@@ -235,7 +235,7 @@ func TestSetWithoutASecretWaitsForIt(t *testing.T) {
 }
 
 // limited rejects requests as etcd does by default.
-type limited struct{ *etcd.Memory }
+type limited struct{ *fake.Memory }
 
 func (l limited) Txn(ctx context.Context, conditions []kvstore.Condition, ops []kvstore.Op) error {
 	if w := (write{ops: ops}); w.size() > 1536<<10 {
@@ -245,7 +245,7 @@ func (l limited) Txn(ctx context.Context, conditions []kvstore.Condition, ops []
 }
 
 func TestLargeValueWithADerivedCopy(t *testing.T) {
-	onEtcd(t, func(t *testing.T, etcd *etcd.Memory) {
+	onEtcd(t, func(t *testing.T, etcd *fake.Memory) {
 		n := start(t, etcd, func(s *Set) {
 			s.cfg.Store = limited{etcd}
 			s.cfg.Derive = func(key string, value []byte) kvstore.Op {

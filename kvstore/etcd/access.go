@@ -16,11 +16,10 @@ import (
 
 	"causeway/internal/wait"
 	"causeway/kvstore"
+	"causeway/kvstore/internal/protocol"
 )
 
 const (
-	// rootUser is the name of etcd's administrative user and role.
-	rootUser = "root"
 	// ownPrefix covers the keys that the cluster's own agents read and write: Prefix
 	// and PrivatePrefix.
 	ownPrefix = "causeway/"
@@ -42,10 +41,10 @@ type Access struct {
 // does not respond within the request timeout, and ErrDenied if etcd does not
 // accept the client as root.
 func OpenAccess(ctx context.Context, cfg Config) (*Access, error) {
-	if err := cfg.complete(); err != nil {
+	if err := cfg.Complete(); err != nil {
 		return nil, err
 	}
-	client, err := newClient(cfg)
+	client, err := NewClient(cfg)
 	if err != nil {
 		return nil, err
 	}
@@ -92,7 +91,7 @@ func (a *Access) checkRoot(ctx context.Context) error {
 			candidates--
 		}
 		if !unavailable(err) || !wait.Sleep(ctx, 50*time.Millisecond) {
-			return a.explain("administer users", rootUser, cause)
+			return a.explain("administer users", protocol.RootUser, cause)
 		}
 		a.selector.switchToNext()
 	}
@@ -110,7 +109,7 @@ func (a *Access) Close() error {
 func (a *Access) checkVersions(ctx context.Context) error {
 	all, err := members(ctx, a.client, a.selector.all)
 	if err != nil {
-		return a.explain("query the etcd version as", rootUser, err)
+		return a.explain("query the etcd version as", protocol.RootUser, err)
 	}
 	if err := checkVersions(all); err != nil {
 		return fmt.Errorf("kvstore: %w", err)
@@ -144,13 +143,13 @@ func (a *Access) prepare(ctx context.Context, agent string, grant func() error) 
 	}
 	if !enabled {
 		// With authentication enabled, the root user and role already exist.
-		if err := a.addUser(ctx, rootUser); err != nil {
+		if err := a.addUser(ctx, protocol.RootUser); err != nil {
 			return err
 		}
-		if err := a.addRole(ctx, rootUser); err != nil {
+		if err := a.addRole(ctx, protocol.RootUser); err != nil {
 			return err
 		}
-		if err := a.grantOwnRole(ctx, rootUser); err != nil {
+		if err := a.grantOwnRole(ctx, protocol.RootUser); err != nil {
 			return err
 		}
 	}
@@ -214,7 +213,7 @@ func (a *Access) Readers(ctx context.Context) (readers []string, err error) {
 		if err != nil {
 			return nil, err
 		}
-		if len(roles) != 1 || roles[0] != user || user == rootUser {
+		if len(roles) != 1 || roles[0] != user || user == protocol.RootUser {
 			continue
 		}
 		permissions, err := a.permissions(ctx, user)
@@ -362,9 +361,9 @@ func (a *Access) explain(action, name string, err error) error {
 	switch {
 	case denied(err):
 		return fmt.Errorf("%s: %w: %s: this requires a certificate for user %s",
-			where, kvstore.ErrDenied, plainCause(err, a.timeout), rootUser)
+			where, kvstore.ErrDenied, protocol.PlainCause(err, a.timeout), protocol.RootUser)
 	case unavailable(err):
-		return fmt.Errorf("%s: %w: %s", where, kvstore.ErrUnavailable, plainCause(err, a.timeout))
+		return fmt.Errorf("%s: %w: %s", where, kvstore.ErrUnavailable, protocol.PlainCause(err, a.timeout))
 	}
 	return fmt.Errorf("%s: %w", where, err)
 }
@@ -374,8 +373,8 @@ func checkUser(user string) error {
 	switch user {
 	case "":
 		return errors.New("kvstore: a user name is required and must match its certificate")
-	case rootUser:
-		return fmt.Errorf("kvstore: user %s is the etcd administrator: choose another name", rootUser)
+	case protocol.RootUser:
+		return fmt.Errorf("kvstore: user %s is the etcd administrator: choose another name", protocol.RootUser)
 	}
 	return nil
 }

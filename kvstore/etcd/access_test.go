@@ -13,12 +13,13 @@ import (
 
 	"causeway/internal/dev/testenv/port"
 	"causeway/kvstore"
+	"causeway/kvstore/internal/protocol"
 )
 
 // access returns a root client of p.
 func (p *process) access(t testing.TB) *Access {
 	t.Helper()
-	a, err := OpenAccess(t.Context(), p.as(t, rootUser))
+	a, err := OpenAccess(t.Context(), p.as(t, protocol.RootUser))
 	must(t, err)
 	t.Cleanup(func() { a.Close() })
 	return a
@@ -156,7 +157,7 @@ func TestPrepareByMany(t *testing.T) {
 	ctx := t.Context()
 	p := startProcess(t)
 	half := p.access(t)
-	must(t, half.addUser(ctx, rootUser))
+	must(t, half.addUser(ctx, protocol.RootUser))
 	must(t, half.addRole(ctx, "agent"))
 	for round := range 2 {
 		var wg sync.WaitGroup
@@ -237,7 +238,7 @@ func TestAccessSaysWhatIsWrong(t *testing.T) {
 			t.Errorf("got %v, want %q", tc.err, tc.want)
 		}
 	}
-	gone := p.as(t, rootUser)
+	gone := p.as(t, protocol.RootUser)
 	gone.Endpoints = []string{port.Reserve(t)}
 	gone.RequestTimeout = 3 * time.Second
 	if _, err := OpenAccess(ctx, gone); !errors.Is(err, kvstore.ErrUnavailable) ||

@@ -13,13 +13,13 @@ import (
 	"causeway/kvstore"
 )
 
-// ownKeys lets the user node-NAME write keys that end in NAME, and take a key that
+// OwnKeys lets the user node-NAME write keys that end in NAME, and take a key that
 // ends in "free" while it does not exist.
-type ownKeys struct{}
+type OwnKeys struct{}
 
-func (ownKeys) Owner(user string) (string, bool) { return strings.CutPrefix(user, "node-") }
+func (OwnKeys) Owner(user string) (string, bool) { return strings.CutPrefix(user, "node-") }
 
-func (r ownKeys) Authorize(user string, writes []Write, stored View) error {
+func (r OwnKeys) Authorize(user string, writes []Write, stored View) error {
 	name, _ := r.Owner(user)
 	for _, w := range writes {
 		if strings.HasSuffix(w.Key, "free") {

@@ -11,6 +11,8 @@ import (
 	"os"
 	"strings"
 	"time"
+
+	"causeway/kvstore/quota"
 )
 
 const (
@@ -55,7 +57,7 @@ type Config struct {
 	Dial func(ctx context.Context, address string) (net.Conn, error)
 	// Quota limits the data that a Watch retains and delivers, so that another
 	// party's etcd cannot exhaust this process's memory. Zero means no limit.
-	Quota Quota
+	Quota quota.Quota
 	// Inspect enables periodic checks of the etcd members, reported in
 	// Status.Findings. Peers are not permitted to run them.
 	Inspect bool
@@ -74,18 +76,9 @@ type Config struct {
 	lost func() bool
 }
 
-// Quota limits the size of a watch. Keys over the limit are omitted and counted
-// in Status.Excess until capacity is available.
-type Quota struct {
-	// Entries is the maximum number of keys.
-	Entries int
-	// Bytes is the maximum total size of keys and values.
-	Bytes int64
-}
-
-// complete fills in defaults and validates the configuration without contacting
+// Complete fills in defaults and validates the configuration without contacting
 // etcd.
-func (c *Config) complete() error {
+func (c *Config) Complete() error {
 	if c.LeaseTTL == 0 {
 		c.LeaseTTL = defaultLeaseTTL
 	}

@@ -1,8 +1,6 @@
 package etcd
 
-import (
-	"causeway/kvstore"
-)
+import "causeway/kvstore"
 
 // Confinement restricts some users of the embedded server further than etcd's
 // roles can, which know only key ranges. A confined user may read, watch, write

@@ -10,6 +10,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"causeway/kvstore"
+	"causeway/kvstore/internal/protocol"
 )
 
 // connTracker tracks whether etcd is reachable, which etcd cluster responds, and its
@@ -200,7 +201,7 @@ func (c *connTracker) logConnected() {
 
 // recordFailure records that etcd was unreachable, timed out, or denied read access.
 func (c *connTracker) recordFailure(err error) {
-	why := plainCause(err, probeTimeout)
+	why := protocol.PlainCause(err, probeTimeout)
 	if denied(err) {
 		why = c.explainDenial(kvstore.Prefix, why)
 	}
@@ -232,7 +233,7 @@ func (c *connTracker) explainDenial(prefix, cause string) string {
 func (c *connTracker) recordWatchError(w *watch, err error) {
 	why := ""
 	if err != nil && denied(err) {
-		why = c.endpointList() + ": " + c.explainDenial(w.prefix, plainCause(err, probeTimeout))
+		why = c.endpointList() + ": " + c.explainDenial(w.prefix, protocol.PlainCause(err, probeTimeout))
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()

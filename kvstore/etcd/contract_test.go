@@ -11,6 +11,9 @@ import (
 
 	"causeway/internal/dev/testenv"
 	"causeway/kvstore"
+	"causeway/kvstore/internal/protocol"
+	"causeway/kvstore/internal/txn"
+	"causeway/kvstore/quota"
 )
 
 // harness is an implementation of Store under the contract test.
@@ -18,7 +21,7 @@ type harness struct {
 	// open returns a client of the shared store, which is initially empty.
 	open func(t *testing.T) kvstore.Store
 	// limited is open with a quota for watches.
-	limited func(t *testing.T, q Quota) kvstore.Store
+	limited func(t *testing.T, q quota.Quota) kvstore.Store
 	// expire disconnects all clients until their leases expire, calls during, and
 	// reconnects them.
 	expire func(t *testing.T, during func(kvstore.Store))
@@ -167,7 +170,7 @@ func testTxnPrefix(t *testing.T, h *harness) {
 func testBadTxn(t *testing.T, h *harness) {
 	s := h.open(t)
 	put := kvstore.Op{Kind: kvstore.OpPut, Key: "a"}
-	many := make([]kvstore.Op, maxTxnOps+1)
+	many := make([]kvstore.Op, txn.MaxOps+1)
 	for i := range many {
 		many[i] = kvstore.Op{Kind: kvstore.OpPut, Key: fmt.Sprint(i)}
 	}
@@ -192,7 +195,7 @@ func testBadTxn(t *testing.T, h *harness) {
 }
 
 func testList(t *testing.T, h *harness) {
-	const n = 2*listPage + 500
+	const n = 2*protocol.ListPage + 500
 	s := h.open(t)
 	ctx := t.Context()
 	must(t, s.Put(ctx, "a", nil))

@@ -7,9 +7,9 @@ import (
 	"strings"
 	"testing"
 
-	"causeway/internal/dev/testenv"
-
 	"golang.org/x/sys/unix"
+
+	"causeway/internal/dev/testenv"
 )
 
 // Status warns before etcd exits for lack of disk space, and stops when space

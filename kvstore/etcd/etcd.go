@@ -20,16 +20,15 @@ import (
 
 	"causeway/internal/wait"
 	"causeway/kvstore"
+	"causeway/kvstore/internal/protocol"
+	"causeway/kvstore/internal/txn"
+	"causeway/kvstore/quota"
 )
 
 const (
 	// maxBackoff is the longest delay between retries.
 	maxBackoff = time.Second
 	minBackoff = 50 * time.Millisecond
-	// dialTimeout limits a connection attempt, including the TLS handshake. It is
-	// short, because an attempt that began during packet loss waits for TCP's
-	// exponential backoff.
-	dialTimeout = 3 * time.Second
 	// maxDialBackoff is the longest delay between connection attempts. It adds
 	// to the time until a recovered cluster is used again.
 	maxDialBackoff = 400 * time.Millisecond
@@ -41,11 +40,6 @@ const (
 	// maxResponse is the largest response accepted, in bytes, so that no server can
 	// exhaust this process's memory. A single key is at most 1.5 MiB.
 	maxResponse = 32 << 20
-	// flowWindow is the HTTP/2 flow control window of streams and connections, in
-	// bytes. It allows 20 MB/s at a round-trip time of 100 ms. By default gRPC
-	// estimates the window with a ping per message, which costs the receiver about
-	// as much as reading the message.
-	flowWindow = 2 << 20
 	// wanWindow is the connection's window for another cluster. It allows 20 MB/s at
 	// 800 ms, and takes no memory: the streams' windows bound that. gRPC extends a
 	// stream's window to the size of the page that it is reading.
@@ -65,7 +59,7 @@ type etcd struct {
 	probeKV  pb.KVClient
 	timeout  time.Duration
 	wan      *wan
-	quota    Quota
+	quota    quota.Quota
 	tracker  *connTracker
 	session  *session
 	// checkNow triggers a health check.
@@ -92,7 +86,7 @@ type etcd struct {
 // example if a certificate is missing. The Store runs until ctx is done or it
 // is closed. The caller must call Close in either case.
 func Dial(ctx context.Context, cfg Config) (kvstore.Store, error) {
-	if err := cfg.complete(); err != nil {
+	if err := cfg.Complete(); err != nil {
 		return nil, err
 	}
 	e, err := newEtcd(ctx, cfg)
@@ -114,7 +108,7 @@ func newEtcd(ctx context.Context, cfg Config) (*etcd, error) {
 	if cfg.Remote {
 		cfg.wan = new(wan)
 	}
-	client, err := newClient(cfg)
+	client, err := NewClient(cfg)
 	if err != nil {
 		return nil, err
 	}
@@ -142,17 +136,17 @@ func newEtcd(ctx context.Context, cfg Config) (*etcd, error) {
 	return e, nil
 }
 
-// newClient returns an etcd client that connects on first use.
-func newClient(cfg Config) (*clientv3.Client, error) {
+// NewClient returns an etcd client that connects on first use.
+func NewClient(cfg Config) (*clientv3.Client, error) {
 	dial := cfg.Dial
 	if dial == nil {
 		dial = func(ctx context.Context, address string) (net.Conn, error) {
 			return NewDialer().DialContext(ctx, "tcp", address)
 		}
 	}
-	connectTimeout := dialTimeout
+	connectTimeout := protocol.DialTimeout
 	pingTimeout := keepaliveTimeout
-	connWindow := int32(flowWindow)
+	connWindow := int32(protocol.FlowWindow)
 	if cfg.wan != nil {
 		dial = cfg.wan.dialer(dial)
 		connectTimeout = wanTimeout
@@ -168,7 +162,7 @@ func newClient(cfg Config) (*clientv3.Client, error) {
 			BaseDelay: 100 * time.Millisecond, Multiplier: 1.6, Jitter: 0.2, MaxDelay: maxDialBackoff,
 		},
 		MinConnectTimeout: connectTimeout,
-	}), grpc.WithStaticStreamWindowSize(flowWindow), grpc.WithStaticConnWindowSize(connWindow)}
+	}), grpc.WithStaticStreamWindowSize(protocol.FlowWindow), grpc.WithStaticConnWindowSize(connWindow)}
 	if cfg.shared {
 		options = append(options, grpc.WithIdleTimeout(directIdle))
 	}
@@ -290,18 +284,18 @@ func (e *etcd) Get(ctx context.Context, key string) (kvstore.Entry, error) {
 
 // Put implements Store.
 func (e *etcd) Put(ctx context.Context, key string, value []byte, opts ...kvstore.PutOption) error {
-	return e.write(ctx, "put", key, nil, []kvstore.Op{putOp(key, value, opts)})
+	return e.write(ctx, "put", key, nil, []kvstore.Op{txn.PutOp(key, value, opts)})
 }
 
 // Create implements Store.
 func (e *etcd) Create(ctx context.Context, key string, value []byte, opts ...kvstore.PutOption) error {
-	return e.write(ctx, "create", key, []kvstore.Condition{{Key: key}}, []kvstore.Op{putOp(key, value, opts)})
+	return e.write(ctx, "create", key, []kvstore.Condition{{Key: key}}, []kvstore.Op{txn.PutOp(key, value, opts)})
 }
 
 // CompareAndSwap implements Store.
 func (e *etcd) CompareAndSwap(ctx context.Context, key string, revision int64, value []byte, opts ...kvstore.PutOption) error {
 	conds := []kvstore.Condition{{Key: key, Revision: revision}}
-	return e.write(ctx, "compare and swap", key, conds, []kvstore.Op{putOp(key, value, opts)})
+	return e.write(ctx, "compare and swap", key, conds, []kvstore.Op{txn.PutOp(key, value, opts)})
 }
 
 // Delete implements Store.
@@ -311,12 +305,12 @@ func (e *etcd) Delete(ctx context.Context, key string) error {
 
 // Txn implements Store.
 func (e *etcd) Txn(ctx context.Context, conds []kvstore.Condition, ops []kvstore.Op) error {
-	return e.write(ctx, "transaction on", txnName(conds, ops), conds, ops)
+	return e.write(ctx, "transaction on", txn.Name(conds, ops), conds, ops)
 }
 
 // write implements all methods that modify keys.
 func (e *etcd) write(ctx context.Context, action, key string, conds []kvstore.Condition, ops []kvstore.Op) error {
-	if err := checkTxn(conds, ops); err != nil {
+	if err := txn.Check(conds, ops); err != nil {
 		return fmt.Errorf("kvstore: %s %q: %w", action, key, err)
 	}
 	rctx, cancel := e.request(ctx)

@@ -15,7 +15,6 @@ import (
 	"time"
 
 	"causeway/internal/dev/testenv"
-	"causeway/internal/dev/testenv/port"
 	"causeway/kvstore"
 )
 
@@ -326,45 +325,6 @@ func TestServerStopsAtOnceInSpiteOfWatches(t *testing.T) {
 	// etcd gives watches 7 s to end.
 	if quickest > 3*time.Second {
 		t.Errorf("stopping took %s or longer", quickest)
-	}
-}
-
-func TestServerExplainsWhyItCannotStart(t *testing.T) {
-	t.Parallel()
-	server := startProcess(t)
-	good := ServerConfig{
-		DataDir: t.TempDir(), ListenClient: port.Reserve(t),
-		CAFile: server.config.CAFile, CertFile: server.config.CertFile, KeyFile: server.config.KeyFile,
-		LogLevel: "fatal",
-	}
-	missing := t.TempDir() + "/missing.crt"
-	for name, c := range map[string]struct {
-		change func(*ServerConfig)
-		want   []string
-	}{
-		"port taken":       {func(c *ServerConfig) { c.ListenClient = server.config.ListenClient }, []string{server.config.ListenClient, "in use by another process", "--listen-client"}},
-		"no such address":  {func(c *ServerConfig) { c.ListenClient = "192.0.2.1:2379" }, []string{"192.0.2.1:2379", "not an address of this machine", "--listen-client"}},
-		"no port":          {func(c *ServerConfig) { c.ListenClient = "127.0.0.1" }, []string{"127.0.0.1", "--listen-client"}},
-		"data in use":      {func(c *ServerConfig) { c.DataDir = server.config.DataDir }, []string{server.config.DataDir, "in use by another process", "--data-dir"}},
-		"no data dir":      {func(c *ServerConfig) { c.DataDir = "" }, []string{"--data-dir"}},
-		"no CA":            {func(c *ServerConfig) { c.CAFile = missing }, []string{missing, "the CA that"}},
-		"no certificate":   {func(c *ServerConfig) { c.CertFile = missing }, []string{missing, "PEM"}},
-		"key as a CA":      {func(c *ServerConfig) { c.CAFile = c.KeyFile }, []string{server.config.KeyFile, "no PEM certificate"}},
-		"foreign key":      {func(c *ServerConfig) { c.KeyFile = server.client.KeyFile }, []string{server.client.KeyFile, "its matching key"}},
-		"no key":           {func(c *ServerConfig) { c.KeyFile = "" }, []string{"key file"}},
-		"unknown loglevel": {func(c *ServerConfig) { c.LogLevel = "loud" }, []string{"loud", "debug"}},
-	} {
-		cfg := good
-		c.change(&cfg)
-		err := Serve(t.Context(), cfg)
-		if err == nil {
-			t.Fatalf("%s: started", name)
-		}
-		for _, want := range c.want {
-			if !strings.Contains(err.Error(), want) {
-				t.Errorf("%s: error lacks %q: %v", name, want, err)
-			}
-		}
 	}
 }
 

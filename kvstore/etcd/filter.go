@@ -8,6 +8,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
+
+	"causeway/kvstore/internal/protocol"
 )
 
 // FilteredPrefix has no keys. A user who may read it is served the keys under
@@ -45,22 +47,19 @@ type Selection struct {
 // ErrNoFilter means that an etcd member has no [Filter].
 var ErrNoFilter = errors.New("etcd cannot filter what a peer reads")
 
-// filterHeader is in the response to a status request if the member has a Filter.
-const filterHeader = "causeway-filter"
-
 // CheckFilter returns ErrNoFilter unless all members that respond have a
 // [Filter].
 func (a *Access) CheckFilter(ctx context.Context) error {
 	all, err := members(ctx, a.client, a.selector.all)
 	if err != nil {
-		return a.explain("query the etcd members as", rootUser, err)
+		return a.explain("query the etcd members as", protocol.RootUser, err)
 	}
 	for _, m := range all {
 		header, err := a.statusHeader(ctx, m.endpoint)
 		if err != nil {
-			return a.explain("query the etcd member "+m.endpoint+" as", rootUser, err)
+			return a.explain("query the etcd member "+m.endpoint+" as", protocol.RootUser, err)
 		}
-		if len(header.Get(filterHeader)) == 0 {
+		if len(header.Get(protocol.FilterHeader)) == 0 {
 			return fmt.Errorf("%s: %w", m.endpoint, ErrNoFilter)
 		}
 	}

@@ -15,17 +15,18 @@ import (
 
 	"causeway/internal/dev/testenv"
 	"causeway/kvstore"
+	"causeway/kvstore/internal/protocol"
 )
 
 const hiddenWordKey = kvstore.PrivatePrefix + "hidden-word"
 
-// wordFilter hides the entries whose value contains the word at hiddenWordKey. A prefix
+// WordFilter hides the entries whose value contains the word at hiddenWordKey. A prefix
 // may follow the word, after a space.
-type wordFilter struct{}
+type WordFilter struct{}
 
-func (wordFilter) Inputs(string) []string { return []string{hiddenWordKey} }
+func (WordFilter) Inputs(string) []string { return []string{hiddenWordKey} }
 
-func (wordFilter) Compile(_ string, inputs [][]byte) Selection {
+func (WordFilter) Compile(_ string, inputs [][]byte) Selection {
 	word, within, _ := bytes.Cut(inputs[0], []byte(" "))
 	if len(word) == 0 {
 		return Selection{Provisional: true}
@@ -35,7 +36,7 @@ func (wordFilter) Compile(_ string, inputs [][]byte) Selection {
 	}}
 }
 
-// restartFiltered restarts a server with or without wordFilter.
+// restartFiltered restarts a server with or without WordFilter.
 func (p *process) restartFiltered(t *testing.T, filtered bool) {
 	p.kill()
 	p.config.Filtered = filtered
@@ -65,7 +66,7 @@ func TestFilteredRanges(t *testing.T) {
 	p, _, agent := startFiltered(t)
 	// More hidden keys in a row than one read returns.
 	var ops []kvstore.Op
-	for i := range listPage + 50 {
+	for i := range protocol.ListPage + 50 {
 		ops = append(ops, kvstore.Op{Kind: kvstore.OpPut, Key: fmt.Sprintf("%sb/%04d", kvstore.Prefix, i), Value: []byte("secret")})
 		if len(ops) == 50 {
 			must(t, agent.Txn(ctx, nil, ops))

@@ -8,12 +8,14 @@ import (
 
 	"causeway/internal/dev/testenv"
 	"causeway/kvstore"
+	"causeway/kvstore/fake"
+	"causeway/kvstore/quota"
 )
 
 func memoryHarness(t *testing.T) *harness {
-	server := NewMemory()
+	server := fake.NewMemory()
 	t.Cleanup(func() { server.Close() })
-	var clients []*Memory
+	var clients []*fake.Memory
 	away := func(during func()) {
 		for _, c := range clients {
 			c.Disconnect()
@@ -23,7 +25,7 @@ func memoryHarness(t *testing.T) *harness {
 			c.Reconnect()
 		}
 	}
-	open := func(t *testing.T, q Quota) kvstore.Store {
+	open := func(t *testing.T, q quota.Quota) kvstore.Store {
 		c := server.Client()
 		c.SetQuota(q)
 		clients = append(clients, c)
@@ -31,7 +33,7 @@ func memoryHarness(t *testing.T) *harness {
 		return c
 	}
 	return &harness{
-		open:    func(t *testing.T) kvstore.Store { return open(t, Quota{}) },
+		open:    func(t *testing.T) kvstore.Store { return open(t, quota.Quota{}) },
 		limited: open,
 		expire: func(t *testing.T, during func(kvstore.Store)) {
 			away(func() { server.ExpireLeases(); during(server) })
@@ -49,7 +51,7 @@ func etcdHarness(t *testing.T) *harness {
 	server := startProcess(t)
 	link := startLink(t, server.config.ListenClient)
 	const ttl = 2 * time.Second
-	open := func(t *testing.T, q Quota) kvstore.Store {
+	open := func(t *testing.T, q quota.Quota) kvstore.Store {
 		return server.dial(t, func(c *Config) {
 			c.Endpoints = []string{link.address}
 			c.LeaseTTL = ttl
@@ -57,7 +59,7 @@ func etcdHarness(t *testing.T) *harness {
 		})
 	}
 	return &harness{
-		open:    func(t *testing.T) kvstore.Store { return open(t, Quota{}) },
+		open:    func(t *testing.T) kvstore.Store { return open(t, quota.Quota{}) },
 		limited: open,
 		expire: func(t *testing.T, during func(kvstore.Store)) {
 			link.cut()

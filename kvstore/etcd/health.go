@@ -3,15 +3,11 @@ package etcd
 import (
 	"context"
 	"math/rand/v2"
-	"strconv"
-	"strings"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
-	"google.golang.org/grpc/status"
 
 	"causeway/internal/wait"
 	"causeway/kvstore"
@@ -108,25 +104,4 @@ func (e *etcd) probeMember(ctx context.Context, member pb.KVClient) error {
 		e.tracker.recordDisk(diskFinding(header))
 	}
 	return err
-}
-
-// plainCause removes gRPC's wrapping from the error of a request with the given
-// timeout, leaving the message of the operating system, TLS or etcd.
-func plainCause(err error, timeout time.Duration) string {
-	s, ok := status.FromError(err)
-	if !ok {
-		return err.Error()
-	}
-	text := s.Message()
-	if s.Code() == codes.DeadlineExceeded && !strings.Contains(text, "connection error") {
-		return "no response within " + timeout.String()
-	}
-	if _, cause, ok := strings.Cut(text, "desc = "); ok {
-		text = cause
-	}
-	if unquoted, err := strconv.Unquote(text); err == nil {
-		text = unquoted
-	}
-	text = strings.TrimPrefix(text, "transport: Error while dialing: ")
-	return strings.TrimPrefix(text, "transport: ")
 }

@@ -261,7 +261,7 @@ func (h *history) add(events []*mvccpb.Event, header *pb.ResponseHeader) error {
 	h.clusterID = header.GetClusterId()
 	for _, ev := range events {
 		stripEvent(ev)
-		h.events, h.bytes, h.last = append(h.events, ev), h.bytes+eventSize(ev), ev.Kv.ModRevision
+		h.events, h.bytes, h.last = append(h.events, ev), h.bytes+EventSize(ev), ev.Kv.ModRevision
 	}
 	if len(events) == 0 {
 		h.last = max(h.last, header.GetRevision())
@@ -284,7 +284,7 @@ func (h *history) trim() bool {
 	}
 	n := 0
 	for ; n < len(h.events) && (h.bytes > historyBytes*7/8 || h.events[n].Kv.ModRevision < h.first); n++ {
-		h.bytes = h.bytes - eventSize(h.events[n])
+		h.bytes = h.bytes - EventSize(h.events[n])
 		h.first = h.events[n].Kv.ModRevision + 1
 	}
 	// A copy, because readers may hold the old slice.
@@ -365,7 +365,7 @@ func nextBatch(pending []*mvccpb.Event, prefix string, last int64) (events []*mv
 			return events, pending[i-1].Kv.ModRevision
 		}
 		if bytes.HasPrefix(ev.Kv.Key, under) {
-			events, size = append(events, ev), size+eventSize(ev)
+			events, size = append(events, ev), size+EventSize(ev)
 		}
 	}
 	return events, last
@@ -396,7 +396,7 @@ func (h *history) await(ctx context.Context, revision int64) error {
 	}
 }
 
-// stripEvent removes the fields that the proxy has not asked for. eventSize does
+// stripEvent removes the fields that the proxy has not asked for. EventSize does
 // not count them, so a peer could otherwise use them to exceed historyBytes.
 func stripEvent(ev *mvccpb.Event) {
 	ev.PrevKv = nil
@@ -404,7 +404,7 @@ func stripEvent(ev *mvccpb.Event) {
 	ev.Kv.ProtoReflect().SetUnknown(nil)
 }
 
-func eventSize(ev *mvccpb.Event) int { return len(ev.Kv.Key) + len(ev.Kv.Value) + eventOverhead }
+func EventSize(ev *mvccpb.Event) int { return len(ev.Kv.Key) + len(ev.Kv.Value) + eventOverhead }
 
 // eventsUpTo returns how many of the ordered events are not after a revision.
 func eventsUpTo(events []*mvccpb.Event, revision int64) int {

@@ -10,22 +10,12 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"causeway/kvstore"
+	"causeway/kvstore/internal/txn"
 )
-
-// minHoldTTL is the shortest lease of a held key. It leaves time for three renewals
-// and a slow response.
-const minHoldTTL = time.Second
-
-func checkHold(ttl time.Duration) error {
-	if ttl < minHoldTTL {
-		return fmt.Errorf("a lease of %s is shorter than %s", ttl, minHoldTTL)
-	}
-	return nil
-}
 
 // Hold implements Store.
 func (e *etcd) Hold(ctx context.Context, key string, value []byte, ttl time.Duration) (*kvstore.Held, error) {
-	if err := checkHold(ttl); err != nil {
+	if err := txn.CheckHold(ttl); err != nil {
 		return nil, fmt.Errorf("kvstore: hold %q: %w", key, err)
 	}
 	rctx, cancel := e.request(ctx)

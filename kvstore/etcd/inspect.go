@@ -15,6 +15,7 @@ import (
 
 	"causeway/internal/wait"
 	"causeway/kvstore"
+	"causeway/kvstore/internal/protocol"
 )
 
 const (
@@ -27,9 +28,6 @@ const (
 	inspectDegraded = 30 * time.Second
 	// inspectTimeout limits the wait for one member.
 	inspectTimeout = 2 * time.Second
-	// nearlyFullPercent is the share of its quota above which a database is reported
-	// as nearly full.
-	nearlyFullPercent = 80
 	// compactionCheckRevision is the revision from which a lack of compaction is
 	// reported. An idle cluster reaches it in two weeks.
 	compactionCheckRevision = 200_000
@@ -260,7 +258,7 @@ func (m member) spaceFinding() string {
 	switch {
 	case m.alarm(pb.AlarmType_NOSPACE) != "":
 		return fmt.Sprintf("%s is full, with %d MB in use, and rejects all writes: %s", m.endpoint, used>>20, remedy)
-	case quota > 0 && size > quota/100*nearlyFullPercent: // etcd 3.5 does not report its quota
+	case quota > 0 && size > quota/100*protocol.NearlyFullPercent: // etcd 3.5 does not report its quota
 		return fmt.Sprintf("%s uses %d MB of its %d MB quota: %s", m.endpoint, size>>20, quota>>20, remedy)
 	}
 	return ""

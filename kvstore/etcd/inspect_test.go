@@ -125,7 +125,7 @@ func TestSilentMember(t *testing.T) {
 	_, a := startMember(t, 1, "3.6.9")
 	_, b := startMember(t, 2, "3.6.9")
 	endpoints := []string{a, "http://" + port.Reserve(t), b}
-	client, err := newClient(Config{Endpoints: endpoints[:1]})
+	client, err := NewClient(Config{Endpoints: endpoints[:1]})
 	must(t, err)
 	defer client.Close()
 	all, err := members(t.Context(), client, endpoints)

@@ -15,14 +15,15 @@ import (
 
 	"causeway/internal/dev/testenv"
 	"causeway/kvstore"
+	"causeway/kvstore/internal/protocol"
 )
 
 // rawAs returns a plain etcd client that authenticates as user.
 func (p *process) rawAs(t testing.TB, user string) *clientv3.Client {
 	t.Helper()
 	cfg := p.as(t, user)
-	must(t, cfg.complete())
-	client, err := newClient(cfg)
+	must(t, cfg.Complete())
+	client, err := NewClient(cfg)
 	must(t, err)
 	t.Cleanup(func() { client.Close() })
 	return client
@@ -186,7 +187,7 @@ func TestLimitedUser(t *testing.T) {
 			"own user":     second(peer.UserGet(ctx, "peer-west")),
 			"enable":       second(peer.AuthEnable(ctx)),
 			"authenticate": second(peer.Authenticate(ctx, "peer-west", "x")),
-			"long key":     second(peer.Get(ctx, strings.Repeat("x", limitedKey+1))),
+			"long key":     second(peer.Get(ctx, strings.Repeat("x", protocol.LimitedKey+1))),
 			"snapshot":     takeSnapshot(ctx, peer),
 		} {
 			wantCode := codes.PermissionDenied
@@ -221,14 +222,14 @@ func TestLimitedUserCannotPileUpWatches(t *testing.T) {
 
 	stream, err := watches.Watch(ctx)
 	must(t, err)
-	for range limitedWatches + 1 {
+	for range protocol.LimitedWatches + 1 {
 		must(t, stream.Send(&pb.WatchRequest{
 			RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte(kvstore.Prefix)}},
 		}))
 	}
 	for n := 0; err == nil; n++ {
 		_, err = stream.Recv()
-		if n > limitedWatches {
+		if n > protocol.LimitedWatches {
 			t.Fatal("more watches than allowed were begun")
 		}
 	}
@@ -237,7 +238,7 @@ func TestLimitedUserCannotPileUpWatches(t *testing.T) {
 	}
 
 	var refused error
-	for n := 0; n <= limitedCalls && refused == nil; n++ {
+	for n := 0; n <= protocol.LimitedCalls && refused == nil; n++ {
 		stream, err := watches.Watch(ctx)
 		must(t, err)
 		err = stream.Send(&pb.WatchRequest{
@@ -247,7 +248,7 @@ func TestLimitedUserCannotPileUpWatches(t *testing.T) {
 			must(t, err)
 		}
 		_, refused = stream.Recv()
-		if refused != nil && n < limitedCalls {
+		if refused != nil && n < protocol.LimitedCalls {
 			t.Errorf("stream %d: %v", n, refused)
 		}
 	}

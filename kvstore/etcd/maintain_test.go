@@ -14,6 +14,7 @@ import (
 
 	"causeway/internal/dev/testenv"
 	"causeway/kvstore"
+	"causeway/kvstore/internal/protocol"
 )
 
 // rawClient returns an etcd client of one member.
@@ -123,7 +124,7 @@ func TestCorruptMemberIsReplaced(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
 	m := startMembers(t, 3)
-	root := m[2].rawClient(t, rootUser)
+	root := m[2].rawClient(t, protocol.RootUser)
 	resp, err := root.Put(ctx, kvstore.Prefix+"a", "1")
 	must(t, err)
 	_, err = pb.NewMaintenanceClient(root.ActiveConnection()).Alarm(ctx,

@@ -7,7 +7,6 @@ import (
 	"io"
 	"net/http"
 	"os"
-	"strings"
 	"testing"
 	"time"
 
@@ -16,6 +15,7 @@ import (
 	"causeway/internal/dev/testenv"
 	"causeway/internal/dev/testenv/port"
 	"causeway/kvstore"
+	"causeway/kvstore/internal/protocol"
 )
 
 // startMembers starts the members of one store, and returns once all are ready.
@@ -40,15 +40,15 @@ func startAll(t *testing.T, members []*process) {
 func newMembers(t *testing.T, n int) (members []*process) {
 	t.Helper()
 	ca := newTestCA(t)
-	cfg := MembersConfig{Initial: map[string]string{}, Token: t.Name()}
+	cfg := processMembers{Initial: map[string]string{}, Token: t.Name()}
 	for i := range n {
 		cfg.Initial[fmt.Sprintf("member-%d", i)] = port.Reserve(t)
 	}
 	certFile, keyFile := ca.issue(t, "server")
-	rootCert, rootKey := ca.issue(t, rootUser)
+	rootCert, rootKey := ca.issue(t, protocol.RootUser)
 	for i := range n {
 		name := fmt.Sprintf("member-%d", i)
-		p := &process{ca: ca, config: processConfig{
+		p := &process{ca: ca, config: ProcessConfig{
 			Name: name, DataDir: t.TempDir(), ListenClient: port.Reserve(t), CAFile: ca.file, Members: cfg,
 			ListenHealth: port.Reserve(t),
 		}}
@@ -160,29 +160,5 @@ func TestMembersAreNoUsers(t *testing.T) {
 	must(t, get(m.config.CertFile, m.config.KeyFile))
 	if err := get(m.ca.issue(t, "peer-west-abcdefgh")); err == nil {
 		t.Error("a peer's certificate was taken for a member's")
-	}
-}
-
-func TestMembersConfig(t *testing.T) {
-	good := map[string]string{"a": "h:1"}
-	for want, m := range map[string]MembersConfig{
-		"no members are listed": {ListenPeer: "127.0.0.1:1"},
-		"is not among":          {Initial: map[string]string{"b": "h:1"}, Token: "t", ListenPeer: "127.0.0.1:1"},
-		"--initial-cluster-tok": {Initial: good, ListenPeer: "127.0.0.1:1"},
-		"--listen-peer":         {Initial: good, Token: "t", ListenPeer: "127.0.0.1"},
-	} {
-		if err := m.check("a"); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("got %v, want %q", err, want)
-		}
-	}
-	for text, want := range map[string]string{
-		"a": "NAME=host:port", "=h:1": "NAME=host:port", "a=h": "at \"h\"", "a=h:1,a=i:1": "twice", "": "NAME=host:port",
-	} {
-		if _, err := ParseMembers(text); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%q: got %v, want %q", text, err, want)
-		}
-	}
-	if got, err := ParseMembers("a=h:1, b=[::1]:2"); err != nil || len(got) != 2 || got["b"] != "[::1]:2" {
-		t.Errorf("got %v, %v", got, err)
 	}
 }

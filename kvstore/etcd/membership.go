@@ -16,6 +16,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
+
+	"causeway/kvstore/internal/protocol"
 )
 
 // Membership observes and changes the members of an etcd cluster whose servers
@@ -87,10 +89,10 @@ func (m *Membership) connect(s Server) error {
 	}
 	cfg := m.root
 	cfg.Endpoints = []string{s.Client}
-	if err := cfg.complete(); err != nil {
+	if err := cfg.Complete(); err != nil {
 		return err
 	}
-	client, err := newClient(cfg)
+	client, err := NewClient(cfg)
 	if err != nil {
 		return err
 	}
@@ -164,7 +166,7 @@ func (m *Membership) query(ctx context.Context, s Server) (ServerState, *pb.Stat
 		return ServerState{}, nil
 	}
 	defer resp.Body.Close()
-	return ServerState{Empty: resp.Header.Get(emptyHeader) == url}, nil
+	return ServerState{Empty: resp.Header.Get(protocol.EmptyHeader) == url}, nil
 }
 
 // members returns nil without a quorum.
@@ -215,5 +217,5 @@ func membershipError(err error) error {
 	if err == nil {
 		return nil
 	}
-	return errors.New(plainCause(err, defaultRequestTimeout))
+	return errors.New(protocol.PlainCause(err, defaultRequestTimeout))
 }

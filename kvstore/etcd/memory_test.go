@@ -5,10 +5,11 @@ import (
 	"testing"
 
 	"causeway/kvstore"
+	"causeway/kvstore/fake"
 )
 
 func TestMemoryFaults(t *testing.T) {
-	m := NewMemory()
+	m := fake.NewMemory()
 	other := m.Client()
 	defer m.Close()
 	defer other.Close()

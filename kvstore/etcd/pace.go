@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"causeway/internal/wait"
+	"causeway/kvstore/internal/protocol"
 )
 
 // All agents of a cluster notice an etcd restart at the same moment. They spread
@@ -53,7 +54,7 @@ func (c nodeCount) paced(dial dialFunc, lost func() bool) dialFunc {
 		if lost() && !wait.Sleep(ctx, c.delay(dialSpread, maxDialSpread)) {
 			return nil, ctx.Err()
 		}
-		ctx, cancel := context.WithTimeout(ctx, dialTimeout)
+		ctx, cancel := context.WithTimeout(ctx, protocol.DialTimeout)
 		defer cancel()
 		return dial(ctx, address)
 	}

@@ -1,12 +1,14 @@
 package etcd
 
-import "time"
+import (
+	"time"
+
+	"causeway/kvstore/internal/protocol"
+)
 
 const (
-	// listPage is the usual number of keys per page of a listing.
-	listPage = 1000
 	// firstRemotePage is the first page from another cluster, whose link may be slow.
-	firstRemotePage = listPage / 4
+	firstRemotePage = protocol.ListPage / 4
 	// smallPage is how many of etcd's largest values fit into maxResponse.
 	smallPage = maxResponse / (2 << 20)
 	// maxPageGrowth is the most by which a page exceeds the previous one.
@@ -15,7 +17,7 @@ const (
 
 // pageLimit returns the page size for a listing with the given number of keys left.
 // etcd counts all of those for each page, so large listings need larger pages.
-func pageLimit(left int64) int64 { return min(max(left/25, listPage), 8*listPage) }
+func pageLimit(left int64) int64 { return min(max(left/25, protocol.ListPage), 8*protocol.ListPage) }
 
 // pageSizer chooses the number of keys in each page of a listing.
 type pageSizer struct {
@@ -30,7 +32,7 @@ type pageSizer struct {
 
 // newPageSizer returns the sizer for pages that come directly from etcd.
 func (e *etcd) newPageSizer() pageSizer {
-	s := pageSizer{limit: listPage, timeout: func() time.Duration { return e.wan.timeout(e.timeout) }}
+	s := pageSizer{limit: protocol.ListPage, timeout: func() time.Duration { return e.wan.timeout(e.timeout) }}
 	if e.wan != nil {
 		s.limit = firstRemotePage
 		s.timed = true

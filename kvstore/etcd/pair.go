@@ -28,6 +28,7 @@ import (
 	"causeway/internal/wait"
 	"causeway/internal/wait/rtt"
 	"causeway/kvstore"
+	"causeway/kvstore/internal/protocol"
 )
 
 const (
@@ -90,11 +91,11 @@ func newProxyConn(p kvstore.Proxy, share SharedConfig) (*proxyConn, error) {
 			Backoff: backoff.Config{
 				BaseDelay: 200 * time.Millisecond, Multiplier: 1.6, Jitter: 0.5, MaxDelay: maxBackoff,
 			},
-			MinConnectTimeout: dialTimeout,
+			MinConnectTimeout: protocol.DialTimeout,
 		}),
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: keepaliveTime, Timeout: keepaliveTimeout}),
 		grpc.WithIdleTimeout(proxyIdle), grpc.WithDisableServiceConfig(), grpc.WithMaxHeaderListSize(8<<10),
-		grpc.WithStaticStreamWindowSize(flowWindow), grpc.WithStaticConnWindowSize(flowWindow),
+		grpc.WithStaticStreamWindowSize(protocol.FlowWindow), grpc.WithStaticConnWindowSize(protocol.FlowWindow),
 		grpc.WithReadBufferSize(proxyBuffer), grpc.WithWriteBufferSize(proxyBuffer),
 		// A page or a batch, and one more key or revision.
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(2*maxResponse)),

@@ -6,85 +6,51 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
-	"net"
 	"os"
 	"os/exec"
-	"os/signal"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
-
-	"go.uber.org/goleak"
 
 	"causeway/internal/dev/testenv"
 	"causeway/internal/dev/testenv/port"
 	"causeway/kvstore"
 )
 
-// serverEnv makes the test binary run an etcd server instead of the tests, so that a
+// ServerEnv makes the test binary run an etcd server instead of the tests, so that a
 // test can kill it like a real one.
-const serverEnv = "CAUSEWAY_KVSTORE_TEST_SERVER"
+const ServerEnv = "CAUSEWAY_KVSTORE_TEST_SERVER"
 
-func TestMain(m *testing.M) {
-	if config := os.Getenv(serverEnv); config != "" {
-		os.Exit(serverMain(config))
-	}
-	goleak.VerifyTestMain(m)
-}
-
-func serverMain(config string) int {
-	var p processConfig
-	if err := json.Unmarshal([]byte(config), &p); err != nil {
-		fmt.Println(err)
-		return 2
-	}
-	cfg := ServerConfig{
-		DataDir: p.DataDir, ListenClient: p.ListenClient, CAFile: p.CAFile, CertFile: p.CertFile, KeyFile: p.KeyFile,
-		Name: p.Name, Members: p.Members, ListenHealth: p.ListenHealth, QuotaBytes: p.QuotaBytes,
-		UnsafeNoFsync: true, LogLevel: cmp.Or(p.LogLevel, "error"),
-		Limited: func(user string) bool { return strings.HasPrefix(user, "peer-") }, Confinement: ownKeys{},
-	}
-	if p.Filtered {
-		cfg.Filter = wordFilter{}
-	}
-	if p.Root.CertFile != "" {
-		cfg.Root = func(members []string) (Config, error) {
-			return Config{Endpoints: members, CAFile: p.CAFile, CertFile: p.Root.CertFile, KeyFile: p.Root.KeyFile}, nil
-		}
-	}
-	if p.RosterFile != "" {
-		cfg.Roster = func(context.Context) (r Roster, err error) {
-			text, err := os.ReadFile(p.RosterFile)
-			return r, errors.Join(err, json.Unmarshal(text, &r))
-		}
-	}
-	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
-	defer stop()
-	cfg.Ready = func(net.Addr) { fmt.Println("ready") }
-	if err := Serve(ctx, cfg); err != nil {
-		fmt.Println(err)
-		return 1
-	}
-	return 0
-}
-
-// processConfig is the part of a ServerConfig that tests set.
-type processConfig struct {
+// ProcessConfig is the part of a ServerConfig that tests set.
+type ProcessConfig struct {
 	DataDir, ListenClient, CAFile, CertFile, KeyFile string
 	RosterFile                                       string
 	Name, ListenHealth                               string
 	QuotaBytes                                       int64
 	LogLevel                                         string
-	Members                                          MembersConfig
+	Members                                          processMembers
 	Filtered                                         bool
 	Root                                             struct{ CertFile, KeyFile string }
 }
 
+// processMembers has the fields of server.MembersConfig. Only the external tests can
+// import that package, because it imports this one.
+type processMembers struct {
+	ListenPeer string
+	Initial    map[string]string
+	Token      string
+}
+
+// StartProcess gives the external tests a running server, and a client's configuration.
+func StartProcess(t testing.TB) (ProcessConfig, Config) {
+	p := startProcess(t)
+	return p.config, p.client
+}
+
 // process is an etcd server in a process of its own.
 type process struct {
-	config processConfig
+	config ProcessConfig
 	client Config
 	ca     *testCA
 	cmd    *exec.Cmd
@@ -96,7 +62,7 @@ type process struct {
 func startProcess(t testing.TB) *process {
 	t.Helper()
 	ca := newTestCA(t)
-	p := &process{ca: ca, config: processConfig{DataDir: t.TempDir(), ListenClient: port.Reserve(t), CAFile: ca.file}}
+	p := &process{ca: ca, config: ProcessConfig{DataDir: t.TempDir(), ListenClient: port.Reserve(t), CAFile: ca.file}}
 	p.config.CertFile, p.config.KeyFile = ca.issue(t, "server")
 	p.client = Config{Endpoints: []string{p.config.ListenClient}, CAFile: ca.file}
 	p.client.CertFile, p.client.KeyFile = ca.issue(t, "client")
@@ -120,7 +86,7 @@ func (p *process) begin(t testing.TB) {
 		t.Fatal(err)
 	}
 	p.cmd = exec.Command(os.Args[0])
-	p.cmd.Env = append(os.Environ(), serverEnv+"="+string(config))
+	p.cmd.Env = append(os.Environ(), ServerEnv+"="+string(config))
 	p.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	p.cmd.Stderr = cmp.Or(p.log, os.Stderr)
 	stdout, err := p.cmd.StdoutPipe()

@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"causeway/kvstore"
+	"causeway/kvstore/internal/protocol"
 )
 
 const (
@@ -41,7 +42,7 @@ type ProxyServer struct {
 func NewProxyServer(lookup func(name string) *Shared) *ProxyServer {
 	server := grpc.NewServer(
 		grpc.WaitForHandlers(true), grpc.ConnectionTimeout(defaultRequestTimeout),
-		grpc.MaxRecvMsgSize(4*limitedKey), grpc.MaxConcurrentStreams(proxyStreams), grpc.MaxHeaderListSize(8<<10),
+		grpc.MaxRecvMsgSize(4*protocol.LimitedKey), grpc.MaxConcurrentStreams(proxyStreams), grpc.MaxHeaderListSize(8<<10),
 		grpc.ReadBufferSize(proxyBuffer), grpc.WriteBufferSize(proxyBuffer),
 		grpc.StaticStreamWindowSize(64<<10), grpc.StaticConnWindowSize(64<<10),
 		grpc.KeepaliveParams(keepalive.ServerParameters{
@@ -108,11 +109,11 @@ func (p *proxyService) Range(ctx context.Context, req *pb.RangeRequest) (*pb.Ran
 	}
 	from := string(req.Key)
 	end := string(req.RangeEnd)
-	if !strings.HasPrefix(from, kvstore.Prefix) || end <= from || end > prefixEnd || req.Revision <= 0 || req.Limit <= 0 {
+	if !strings.HasPrefix(from, kvstore.Prefix) || end <= from || end > protocol.PrefixEnd || req.Revision <= 0 || req.Limit <= 0 {
 		return nil, status.Errorf(codes.InvalidArgument, "want a range under %s, with a revision and a limit", kvstore.Prefix)
 	}
-	limit := min(req.Limit, listPage)
-	if end != prefixEnd { // a single key or a few, not worth a snapshot
+	limit := min(req.Limit, protocol.ListPage)
+	if end != protocol.PrefixEnd { // a single key or a few, not worth a snapshot
 		resp, err := s.page(ctx, from, end, req.Revision, min(limit, smallPage))
 		if err != nil {
 			return nil, forwardedError(err)
@@ -173,9 +174,9 @@ func (s *Shared) position(ctx context.Context, known position, fresh bool) (*pb.
 	}
 	switch {
 	case denied(result.err):
-		return nil, status.Error(codes.PermissionDenied, plainCause(result.err, probeTimeout))
+		return nil, status.Error(codes.PermissionDenied, protocol.PlainCause(result.err, probeTimeout))
 	case result.err != nil:
-		return nil, status.Error(codeEtcdDown, plainCause(result.err, probeTimeout))
+		return nil, status.Error(codeEtcdDown, protocol.PlainCause(result.err, probeTimeout))
 	}
 	at := s.tracker.lastPosition()
 	return &pb.ResponseHeader{ClusterId: at.clusterID, Revision: at.revision, RaftTerm: at.term}, nil

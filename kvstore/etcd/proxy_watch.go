@@ -96,7 +96,7 @@ func (h *history) sendResponses(ctx context.Context, req *pb.WatchCreateRequest,
 		return sendErr
 	}
 	deliver := func(events []*mvccpb.Event, header *pb.ResponseHeader) bool {
-		events = slices.DeleteFunc(events, func(ev *mvccpb.Event) bool { return filteredOut(ev, req.Filters) })
+		events = slices.DeleteFunc(events, func(ev *mvccpb.Event) bool { return FilteredOut(ev, req.Filters) })
 		if len(events) > 0 || req.ProgressNotify {
 			sendErr = send(&pb.WatchResponse{Header: header, WatchId: req.WatchId, Events: events})
 		}
@@ -113,7 +113,7 @@ func (h *history) sendResponses(ctx context.Context, req *pb.WatchCreateRequest,
 	return sendErr
 }
 
-func filteredOut(ev *mvccpb.Event, filters []pb.WatchCreateRequest_FilterType) bool {
+func FilteredOut(ev *mvccpb.Event, filters []pb.WatchCreateRequest_FilterType) bool {
 	if ev.Type == mvccpb.Event_DELETE {
 		return slices.Contains(filters, pb.WatchCreateRequest_NODELETE)
 	}

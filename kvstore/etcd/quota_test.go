@@ -8,12 +8,14 @@ import (
 
 	"causeway/internal/dev/testenv"
 	"causeway/kvstore"
+	"causeway/kvstore/internal/txn"
+	"causeway/kvstore/quota"
 )
 
 // testQuota fills a store beyond a watch's quota.
 func testQuota(t *testing.T, h *harness) {
 	s := h.open(t)
-	limited := h.limited(t, Quota{Entries: 3})
+	limited := h.limited(t, quota.Quota{Entries: 3})
 	ctx := t.Context()
 	for i := range 5 {
 		must(t, s.Put(ctx, fmt.Sprintf("p/%d", i), []byte("x")))
@@ -49,7 +51,7 @@ func wantExcess(t *testing.T, s kvstore.Store, want int) {
 // testQuotaBytes has values grow and shrink.
 func testQuotaBytes(t *testing.T, h *harness) {
 	s := h.open(t)
-	limited := h.limited(t, Quota{Bytes: 30})
+	limited := h.limited(t, quota.Quota{Bytes: 30})
 	ctx := t.Context()
 	value := func(n int) []byte { return bytes.Repeat([]byte("x"), n) }
 	must(t, s.Put(ctx, "p/a", value(7)))
@@ -72,7 +74,7 @@ func testQuotaBytes(t *testing.T, h *harness) {
 // testQuotaCompacted changes many keys while a watch at its quota is disconnected.
 func testQuotaCompacted(t *testing.T, h *harness) {
 	s := h.open(t)
-	limited := h.limited(t, Quota{Entries: 2})
+	limited := h.limited(t, quota.Quota{Entries: 2})
 	ctx := t.Context()
 	for _, key := range []string{"p/a", "p/b", "p/c"} {
 		must(t, s.Put(ctx, key, []byte("x")))
@@ -108,11 +110,11 @@ func TestQuotaOfALargeStore(t *testing.T) {
 	for i := 0; i < n; i += per {
 		var ops []kvstore.Op
 		for j := range per {
-			ops = append(ops, putOp(fmt.Sprintf("p/%05d", i+j), []byte("x"), nil))
+			ops = append(ops, txn.PutOp(fmt.Sprintf("p/%05d", i+j), []byte("x"), nil))
 		}
 		must(t, s.Txn(ctx, nil, ops))
 	}
-	limited := p.dial(t, func(c *Config) { c.Quota = Quota{Entries: 1500} })
+	limited := p.dial(t, func(c *Config) { c.Quota = quota.Quota{Entries: 1500} })
 	w := follow(t, limited, "p/")
 	if b := w.next(); len(b.Events) != 1500 || !b.Listed {
 		t.Fatalf("%d events", len(b.Events))
@@ -134,7 +136,7 @@ func TestLargeValuesAreListedInSmallPages(t *testing.T) {
 	if got := listKeys(t, s, "p/"); len(got) != n || got[0] != "p/00" || got[n-1] != "p/39" {
 		t.Fatalf("listed %v", got)
 	}
-	limited := p.dial(t, func(c *Config) { c.Quota = Quota{Bytes: 10 << 20} })
+	limited := p.dial(t, func(c *Config) { c.Quota = quota.Quota{Bytes: 10 << 20} })
 	if b := follow(t, limited, "p/").next(); len(b.Events) != 9 {
 		t.Errorf("%d events", len(b.Events))
 	}

@@ -7,6 +7,7 @@ import (
 
 	"causeway/internal/dev/testenv"
 	"causeway/kvstore"
+	"causeway/kvstore/internal/protocol"
 )
 
 // has fails unless a client reads the value of a key through a member.
@@ -51,11 +52,11 @@ func TestMemberWaitsForTheMajority(t *testing.T) {
 	m := startMembers(t, 3)
 	must(t, m[0].access(t).Prepare(ctx, "agent"))
 	must(t, m[0].dialAs(t, "agent").Put(ctx, kvstore.Prefix+"a", []byte("1")))
-	root := m[0].dialAs(t, rootUser).(*etcd).client
+	root := m[0].dialAs(t, protocol.RootUser).(*etcd).client
 	m[1].kill()
 	m[2].kill()
 	m[2].wipe(t)
-	if all, err := replaceOnce(ctx, root, "https://"+m[2].config.Members.ListenPeer, false); err == nil {
+	if all, err := ReplaceMember(ctx, root, "https://"+m[2].config.Members.ListenPeer, false); err == nil {
 		t.Errorf("one member of three has agreed to %v", all)
 	}
 	m[2].begin(t)

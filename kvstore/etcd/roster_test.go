@@ -27,7 +27,7 @@ func newManaged(t *testing.T, n int) *managed {
 	}
 	c := m.members[0].config
 	peer := Config{Endpoints: []string{c.ListenClient}, CAFile: c.CAFile, CertFile: c.CertFile, KeyFile: c.KeyFile}
-	must(t, peer.complete())
+	must(t, peer.Complete())
 	m.Membership = NewMembership(Config{CAFile: c.CAFile, CertFile: c.Root.CertFile, KeyFile: c.Root.KeyFile}, peer.TLS)
 	t.Cleanup(m.Close)
 	return m
@@ -114,7 +114,7 @@ func TestSurvivorContinuesAlone(t *testing.T) {
 	m.members[1].kill()
 
 	m.list(last.config.Name, 2)
-	if line, _ := last.stdout.ReadString('\n'); line != errSurvivor.Error()+"\n" {
+	if line, _ := last.stdout.ReadString('\n'); line != "kvstore: most members are lost, so this one restarts to continue alone with its data\n" {
 		t.Fatalf("the survivor printed %q", line)
 	}
 	last.kill()

@@ -16,6 +16,7 @@ import (
 
 	"causeway/internal/wait"
 	"causeway/kvstore"
+	"causeway/kvstore/internal/txn"
 )
 
 // session owns the lease of leased keys, and remembers those keys so that it can
@@ -41,21 +42,8 @@ type session struct {
 	mu      sync.Mutex
 	lease   clientv3.LeaseID
 	granted time.Duration // the lease's TTL as the server set it
-	owned   map[string]ownedKey
+	owned   map[string]txn.OwnedKey
 	stale   bool // owned keys may be missing from the store
-}
-
-// ownedKey is a leased key that this session wrote.
-type ownedKey struct {
-	value []byte
-	// claimed keys were written conditionally (Create, CompareAndSwap). They are not
-	// rewritten if another client took them while the lease was lost.
-	claimed bool
-}
-
-// claims reports whether a write of key is conditional on that key.
-func claims(conds []kvstore.Condition, key string) bool {
-	return slices.ContainsFunc(conds, func(c kvstore.Condition) bool { return !c.Prefix && c.Key == key })
 }
 
 const (
@@ -76,7 +64,7 @@ func newSession(client *clientv3.Client, selector *endpointSelector, cfg Config)
 		woken:    make(chan struct{}, 1),
 		gate:     semaphore.NewWeighted(allWrites),
 		granting: semaphore.NewWeighted(1),
-		owned:    make(map[string]ownedKey),
+		owned:    make(map[string]txn.OwnedKey),
 	}
 }
 
@@ -113,7 +101,7 @@ func (s *session) tryWrite(
 	}
 	defer s.gate.Release(1)
 	lease := clientv3.NoLease
-	if anyLeased(ops) {
+	if txn.AnyLeased(ops) {
 		var err error
 		if lease, err = s.ensureLease(ctx); err != nil {
 			return nil, lease, err
@@ -144,7 +132,7 @@ func (s *session) remember(conds []kvstore.Condition, ops []kvstore.Op) {
 			delete(s.owned, op.Key)
 			continue
 		}
-		s.owned[op.Key] = ownedKey{value: slices.Clone(op.Value), claimed: claims(conds, op.Key)}
+		s.owned[op.Key] = txn.OwnedKey{Value: slices.Clone(op.Value), Claimed: txn.Claims(conds, op.Key)}
 	}
 }
 
@@ -299,7 +287,7 @@ func (s *session) batch(keys []string) int {
 	n := 0
 	size := 0
 	for n < len(keys) && n < rewriteKeys && (n == 0 || size < rewriteBytes) {
-		size += len(keys[n]) + 2*len(s.owned[keys[n]].value)
+		size += len(keys[n]) + 2*len(s.owned[keys[n]].Value)
 		n++
 	}
 	return n
@@ -309,7 +297,7 @@ func (s *session) rewriteBatch(ctx context.Context, lease clientv3.LeaseID, keys
 	ops := make([]clientv3.Op, len(keys))
 	s.mu.Lock()
 	for i, key := range keys {
-		ops[i] = s.owned[key].rewriteOp(key, lease)
+		ops[i] = rewriteOp(s.owned[key], key, lease)
 	}
 	s.mu.Unlock()
 	resp, err := idempotent(ctx, s.selector, func(ctx context.Context) (*clientv3.TxnResponse, error) {
@@ -322,10 +310,10 @@ func (s *session) rewriteBatch(ctx context.Context, lease clientv3.LeaseID, keys
 	defer s.mu.Unlock()
 	for i, key := range keys {
 		outcome := resp.Responses[i].GetResponseTxn()
-		for !outcome.Succeeded && s.owned[key].claimed && len(outcome.Responses) > 0 {
+		for !outcome.Succeeded && s.owned[key].Claimed && len(outcome.Responses) > 0 {
 			outcome = outcome.Responses[0].GetResponseTxn()
 		}
-		if s.owned[key].claimed && !outcome.Succeeded {
+		if s.owned[key].Claimed && !outcome.Succeeded {
 			delete(s.owned, key)
 			s.log.Warn("another writer took a leased key while the lease was lost; not overwriting it", "key", key)
 		}
@@ -335,11 +323,11 @@ func (s *session) rewriteBatch(ctx context.Context, lease clientv3.LeaseID, keys
 
 // rewriteOp puts the key unless it is unchanged or, if it is claimed, another client
 // has taken it.
-func (o ownedKey) rewriteOp(key string, lease clientv3.LeaseID) clientv3.Op {
-	put := []clientv3.Op{clientv3.OpPut(key, string(o.value), clientv3.WithLease(lease))}
+func rewriteOp(o txn.OwnedKey, key string, lease clientv3.LeaseID) clientv3.Op {
+	put := []clientv3.Op{clientv3.OpPut(key, string(o.Value), clientv3.WithLease(lease))}
 	ours := clientv3.Compare(clientv3.LeaseValue(key), "=", lease)
-	same := clientv3.Compare(clientv3.Value(key), "=", string(o.value))
-	if !o.claimed {
+	same := clientv3.Compare(clientv3.Value(key), "=", string(o.Value))
+	if !o.Claimed {
 		return clientv3.OpTxn([]clientv3.Cmp{ours, same}, nil, put)
 	}
 	free := clientv3.Compare(clientv3.CreateRevision(key), "=", 0)

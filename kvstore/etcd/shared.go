@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"causeway/kvstore"
+	"causeway/kvstore/internal/protocol"
 )
 
 const (
@@ -73,7 +74,7 @@ type penalty struct {
 
 // DialShared is Dial for a peer's etcd. Watches wait for the first SetProxies.
 func DialShared(ctx context.Context, cfg Config, share SharedConfig) (*Shared, error) {
-	if err := cfg.complete(); err != nil {
+	if err := cfg.Complete(); err != nil {
 		return nil, err
 	}
 	cfg.shared = true
@@ -128,7 +129,7 @@ func (s *Shared) Status() kvstore.Status {
 // pageSizerFor returns the sizer for the current route.
 func (s *Shared) pageSizerFor(ctx context.Context) pageSizer {
 	if r, err := s.awaitRoute(ctx); err == nil && r.kind == routePair {
-		return pageSizer{limit: listPage, timeout: func() time.Duration { return proxyPageTimeout }}
+		return pageSizer{limit: protocol.ListPage, timeout: func() time.Duration { return proxyPageTimeout }}
 	}
 	return s.newPageSizer()
 }

@@ -25,6 +25,7 @@ import (
 	"causeway/internal/dev/testenv/port"
 	"causeway/internal/wait"
 	"causeway/kvstore"
+	"causeway/kvstore/quota"
 )
 
 // startObserved starts an etcd that serves its metrics.
@@ -445,7 +446,7 @@ func TestSharedListingKeepsTheQuota(t *testing.T) {
 	t.Parallel()
 	s := startSite(t, 3, func(s *site) {
 		fill(t, s.writer, "many", 2500)
-		s.etcd.client.Quota = Quota{Entries: 100}
+		s.etcd.client.Quota = quota.Quota{Entries: 100}
 	})
 	testenv.Eventually(t, "the excess is counted", func() bool { return s.nodes[2].Status().Excess == 2400 })
 	s.awaitVia(2, "node0", "node1")

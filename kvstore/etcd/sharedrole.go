@@ -6,6 +6,8 @@ import (
 
 	"go.etcd.io/etcd/api/v3/authpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"causeway/kvstore/internal/protocol"
 )
 
 // Role is an etcd role that many users share.
@@ -82,7 +84,7 @@ func (a *Access) AddUser(ctx context.Context, user, role string) error {
 
 // Users returns the names of all users.
 func (a *Access) Users(ctx context.Context) (users []string, err error) {
-	err = a.do(ctx, "list users as", rootUser, nil, func(ctx context.Context) error {
+	err = a.do(ctx, "list users as", protocol.RootUser, nil, func(ctx context.Context) error {
 		resp, err := a.client.UserList(ctx)
 		if err == nil {
 			users = resp.Users

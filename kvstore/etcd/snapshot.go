@@ -16,6 +16,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"causeway/kvstore"
+	"causeway/kvstore/internal/protocol"
 )
 
 const (
@@ -63,8 +64,6 @@ type chunk struct {
 	data  []byte // a RangeResponse, compressed with S2
 }
 
-var prefixEnd = clientv3.GetPrefixRangeEnd(kvstore.Prefix)
-
 // page returns the first keys of Prefix from a key on, as of a revision. All
 // proxies return the same page, whatever their snapshots' revisions.
 func (h *history) page(ctx context.Context, from string, revision, limit int64) (*pb.RangeResponse, error) {
@@ -76,7 +75,7 @@ func (h *history) page(ctx context.Context, from string, revision, limit int64) 
 	changed := slices.Sorted(maps.Keys(changes))
 	resp := &pb.RangeResponse{Header: &pb.ResponseHeader{Revision: revision}}
 	size := 0
-	for at := from; at != prefixEnd; {
+	for at := from; at != protocol.PrefixEnd; {
 		c, err := snap.chunkAt(ctx, h, at)
 		if err != nil {
 			if ctx.Err() == nil && !resumable(err) {
@@ -145,7 +144,7 @@ func changesFrom(events []*mvccpb.Event, from string) (changes map[string]*mvccp
 	changes = map[string]*mvccpb.KeyValue{}
 	for _, ev := range events {
 		switch {
-		case string(ev.Kv.Key) < from || string(ev.Kv.Key) >= prefixEnd:
+		case string(ev.Kv.Key) < from || string(ev.Kv.Key) >= protocol.PrefixEnd:
 		case ev.Type == mvccpb.Event_DELETE:
 			changes[string(ev.Kv.Key)] = nil
 			added--
@@ -212,7 +211,7 @@ func (p *snapshot) fetch(ctx context.Context, s *Shared) error {
 		return status.Error(codes.ResourceExhausted, "the listing exceeds the proxy's quota")
 	}
 	began := time.Now()
-	resp, err := s.page(ctx, p.next, prefixEnd, p.revision, p.size.limit)
+	resp, err := s.page(ctx, p.next, protocol.PrefixEnd, p.revision, p.size.limit)
 	took := time.Since(began)
 	if err != nil {
 		if p.size.failed(err) && tooLarge(err) {
@@ -244,7 +243,7 @@ func (p *snapshot) add(resp *clientv3.GetResponse) error {
 		if err != nil {
 			return err
 		}
-		c := chunk{end: prefixEnd, count: count, data: slices.Clone(s2.Encode(nil, data))} //lint:ignore SA1019 Its successor is another module.
+		c := chunk{end: protocol.PrefixEnd, count: count, data: slices.Clone(s2.Encode(nil, data))} //lint:ignore SA1019 Its successor is another module.
 		p.next = ""
 		if more || n < len(kvs) {
 			c.end = string(kvs[n-1].Key) + "\x00"

@@ -130,11 +130,11 @@ func (w *watch) deliverChanges(events []*mvccpb.Event, resp *pb.WatchResponse) b
 			ev.Kind = kvstore.EventDelete
 			ev.Value = nil
 		}
-		if ev, needed := w.keys.apply(ev, raw.Kv.CreateRevision == raw.Kv.ModRevision); needed {
+		if ev, needed := w.keys.Apply(ev, raw.Kv.CreateRevision == raw.Kv.ModRevision); needed {
 			batch.Events = append(batch.Events, ev)
 		}
 	}
-	w.tracker.recordExcess(w, w.keys.excess)
+	w.tracker.recordExcess(w, w.keys.Excess)
 	w.scheduleQuotaRelist()
 	return len(batch.Events) == 0 || w.deliver(batch)
 }

@@ -1,68 +1,10 @@
 package etcd
 
 import (
-	"errors"
-	"fmt"
-	"slices"
-
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"causeway/kvstore"
 )
-
-// maxTxnOps is etcd's default limit on a transaction's ops, and on its conditions.
-const maxTxnOps = 128
-
-func putOp(key string, value []byte, opts []kvstore.PutOption) kvstore.Op {
-	return kvstore.Op{Kind: kvstore.OpPut, Key: key, Value: value, Leased: slices.Contains(opts, kvstore.Leased)}
-}
-
-// checkTxn rejects the transactions that etcd would, so that every Store
-// behaves alike and gives a reason.
-func checkTxn(conds []kvstore.Condition, ops []kvstore.Op) error {
-	if len(ops) > maxTxnOps || len(conds) > maxTxnOps {
-		return fmt.Errorf("%d conditions and %d ops in one transaction: at most %d each",
-			len(conds), len(ops), maxTxnOps)
-	}
-	for _, c := range conds {
-		switch {
-		case c.Key == "":
-			return errors.New("condition on an empty key")
-		case c.Prefix && c.Revision != 0:
-			return fmt.Errorf("condition on prefix %q with revision %d: "+
-				"a prefix can only be compared with 0, meaning that no key exists", c.Key, c.Revision)
-		}
-	}
-	written := make(map[string]bool, len(ops))
-	for _, op := range ops {
-		switch {
-		case op.Key == "":
-			return errors.New("write of an empty key")
-		case op.Kind != kvstore.OpPut && op.Kind != kvstore.OpDelete:
-			return fmt.Errorf("unknown kind of op %d on %q", op.Kind, op.Key)
-		case written[op.Key]:
-			return fmt.Errorf("%q is written twice in one transaction", op.Key)
-		}
-		written[op.Key] = true
-	}
-	return nil
-}
-
-// txnName returns a key that identifies the transaction in messages.
-func txnName(conds []kvstore.Condition, ops []kvstore.Op) string {
-	if len(ops) > 0 {
-		return ops[0].Key
-	}
-	if len(conds) > 0 {
-		return conds[0].Key
-	}
-	return ""
-}
-
-// anyLeased reports whether ops need the session's lease.
-func anyLeased(ops []kvstore.Op) bool {
-	return slices.ContainsFunc(ops, func(op kvstore.Op) bool { return op.Kind == kvstore.OpPut && op.Leased })
-}
 
 // etcdCompares translates conditions. A prefix is unused exactly if no key in its
 // range has a create revision: etcd compares every key in the range, and treats an

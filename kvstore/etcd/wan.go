@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"causeway/internal/wait/rtt"
+	"causeway/kvstore/internal/protocol"
 )
 
 const (
@@ -100,15 +101,15 @@ func (w *wan) cancelIfStalled(ctx context.Context, base time.Duration, cancel co
 // change after a client is created.
 func (w *wan) dialer(dial dialFunc) dialFunc {
 	return func(ctx context.Context, address string) (net.Conn, error) {
-		ctx, cancel := context.WithTimeout(ctx, rtt.DialTimeout(dialTimeout, w.rtt.Get()))
+		ctx, cancel := context.WithTimeout(ctx, rtt.DialTimeout(protocol.DialTimeout, w.rtt.Get()))
 		defer cancel()
 		conn, err := dial(ctx, address)
 		if err != nil {
 			return nil, err
 		}
 		c := &wanConn{Conn: rtt.Measure(conn, w.rtt.Add), wan: w}
-		c.limit.Store(int64(w.timeout(dialTimeout)))
-		c.silent = time.AfterFunc(w.timeout(dialTimeout), func() {
+		c.limit.Store(int64(w.timeout(protocol.DialTimeout)))
+		c.silent = time.AfterFunc(w.timeout(protocol.DialTimeout), func() {
 			c.expired.Store(true)
 			_ = conn.Close()
 		})

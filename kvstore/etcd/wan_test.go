@@ -23,6 +23,7 @@ import (
 	"causeway/internal/dev/testenv/bubble"
 	"causeway/internal/dev/testenv/slowlink"
 	"causeway/kvstore"
+	"causeway/kvstore/internal/protocol"
 )
 
 const kbit = 1000 / 8
@@ -231,7 +232,7 @@ func TestListingResumesAfterATimeout(t *testing.T) {
 			if b := wantBatch(t, d.dial(t, remote).Watch(t.Context(), kvstore.Prefix), keys, time.Minute); b.Revision != 1 {
 				t.Errorf("listed at revision %d", b.Revision)
 			}
-			if d.sent.Load() > keys+limits[1] || limits[2] >= limits[1] || limits[len(limits)-1] != listPage {
+			if d.sent.Load() > keys+limits[1] || limits[2] >= limits[1] || limits[len(limits)-1] != protocol.ListPage {
 				t.Errorf("%d keys were sent, in pages of %v", d.sent.Load(), limits)
 			}
 		})

@@ -10,6 +10,7 @@ import (
 
 	"causeway/internal/wait"
 	"causeway/kvstore"
+	"causeway/kvstore/quota"
 )
 
 // quotaRelistDelay is the minimum time between a listing and a relist that only
@@ -46,7 +47,7 @@ func (e *etcd) startWatch(ctx context.Context, prefix string, from source) <-cha
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
 		defer context.AfterFunc(e.ctx, cancel)()
-		w := &watch{etcd: e, source: from, prefix: prefix, out: out, ended: ctx.Done(), keys: newKeyTracker(e.quota)}
+		w := &watch{etcd: e, source: from, prefix: prefix, out: out, ended: ctx.Done(), keys: quota.NewTracker(e.quota)}
 		defer e.tracker.forget(w)
 		w.run(ctx)
 	})
@@ -64,7 +65,7 @@ type watch struct {
 	prefix string
 	out    chan<- kvstore.Batch
 	ended  <-chan struct{}
-	keys   *keyTracker
+	keys   *quota.Tracker
 	// revision is the revision up to which all changes were delivered.
 	revision int64
 	// listed is the generation of the store that was last listed, at listedAt.
@@ -90,8 +91,8 @@ func (w *watch) run(ctx context.Context) {
 		w.listed = generation
 		w.listedAt = time.Now()
 		w.revision = revision
-		batch := kvstore.Batch{Events: l.finish(revision, rest), Listed: true, Revision: revision}
-		w.tracker.recordExcess(w, w.keys.excess)
+		batch := kvstore.Batch{Events: l.Finish(revision, rest), Listed: true, Revision: revision}
+		w.tracker.recordExcess(w, w.keys.Excess)
 		// Such a listing is delivered only if it found changes.
 		if (!forQuota || len(batch.Events) > 0) && !w.deliver(batch) {
 			return
@@ -104,17 +105,17 @@ func (w *watch) run(ctx context.Context) {
 
 // listWithRetry lists until it succeeds. After a timeout or a lost connection, it
 // resumes at the next key and the same revision. ok is false if ctx ended.
-func (w *watch) listWithRetry(ctx context.Context, sameStore bool) (l *listing, revision int64, rest int, ok bool) {
-	l = w.keys.list(sameStore)
+func (w *watch) listWithRetry(ctx context.Context, sameStore bool) (l *quota.Listing, revision int64, rest int, ok bool) {
+	l = w.keys.List(sameStore)
 	c := newCursor(w.prefix, w.source.pageSizerFor(ctx))
 	generation := w.tracker.currentGeneration()
 	for pause := minBackoff; ; {
 		from := c.from
 		rest, err := w.listPages(ctx, w.source.pageFor, c, func(page []kvstore.Entry) (enough bool) {
 			for _, entry := range page {
-				l.add(entry)
+				l.Add(entry)
 			}
-			return l.enough()
+			return l.Enough()
 		})
 		w.tracker.recordWatchError(w, err)
 		if err == nil {
@@ -128,7 +129,7 @@ func (w *watch) listWithRetry(ctx context.Context, sameStore bool) (l *listing, 
 			return nil, 0, 0, false
 		}
 		if now := w.tracker.currentGeneration(); !resumable(err) || now != generation {
-			l, c, generation = w.keys.list(sameStore), newCursor(w.prefix, c.size), now
+			l, c, generation = w.keys.List(sameStore), newCursor(w.prefix, c.size), now
 		}
 	}
 }
@@ -199,7 +200,7 @@ func (w *watch) follow(ctx context.Context, generation <-chan struct{}) (forQuot
 // scheduleQuotaRelist makes follow end, now or after a pause, if omitted keys
 // may fit.
 func (w *watch) scheduleQuotaRelist() {
-	if w.quotaTimer == nil && w.keys.wantsListing() {
+	if w.quotaTimer == nil && w.keys.WantsListing() {
 		w.quotaTimer = time.AfterFunc(max(0, quotaRelistDelay-time.Since(w.listedAt)), w.relist)
 	}
 }

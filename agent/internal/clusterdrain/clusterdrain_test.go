@@ -19,7 +19,7 @@ import (
 	"causeway/internal/dev/testenv/bubble"
 	"causeway/internal/l4"
 	"causeway/kvstore"
-	"causeway/kvstore/etcd"
+	"causeway/kvstore/fake"
 	"causeway/lb"
 	"causeway/observe/api"
 )
@@ -66,7 +66,7 @@ func drained(tables *table.Tables) bool {
 
 func TestDrainLastsUntilItIsUndone(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		store := etcd.NewMemory()
+		store := fake.NewMemory()
 		file := filepath.Join(t.TempDir(), "drain")
 		announce := func() { must(t, store.Put(t.Context(), identity.ClusterKey, identity.EncodeCluster(east))) }
 		announce()
@@ -123,20 +123,20 @@ type node struct {
 	stop func()
 }
 
-func startNode(t *testing.T, store *etcd.Memory, file string) node {
+func startNode(t *testing.T, store *fake.Memory, file string) node {
 	client := store.Client()
 	d := newDrainer(t, client, file)
 	follow(t, d.Tables, client, east)
 	tabletest.Run(t, d.Run)
 	synctest.Wait()
-	return node{d, func() { synctest.Wait(); d.Store.(*etcd.Memory).Disconnect() }}
+	return node{d, func() { synctest.Wait(); d.Store.(*fake.Memory).Disconnect() }}
 }
 
 func TestUndoneDrainSurvivesALossOfEtcd(t *testing.T) {
 	for name, head := range map[string]time.Duration{"together": 0, "the stale node first": time.Minute} {
 		t.Run(name, func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
-				store := etcd.NewMemory()
+				store := fake.NewMemory()
 				dir := t.TempDir()
 				announce := func() { must(t, store.Put(t.Context(), identity.ClusterKey, identity.EncodeCluster(east))) }
 				announce()
@@ -174,7 +174,7 @@ func TestUndoneDrainSurvivesALossOfEtcd(t *testing.T) {
 }
 
 func TestRejectedDrainChangesNothing(t *testing.T) {
-	store := etcd.NewMemory()
+	store := fake.NewMemory()
 	d := newDrainer(t, store, filepath.Join(t.TempDir(), "drain"))
 	if _, err := d.Set(t.Context(), "west", true); err == nil ||
 		!strings.Contains(err.Error(), "this agent is in cluster east") {
@@ -197,7 +197,7 @@ func TestRejectedDrainChangesNothing(t *testing.T) {
 }
 
 func TestResultNamesWhatDoesNotMove(t *testing.T) {
-	d := newDrainer(t, etcd.NewMemory(), filepath.Join(t.TempDir(), "drain"))
+	d := newDrainer(t, fake.NewMemory(), filepath.Join(t.TempDir(), "drain"))
 	d.Peers = func() []api.Peer {
 		return []api.Peer{
 			{Name: "near", State: "connected"}, {Name: "far", State: "not connected"},

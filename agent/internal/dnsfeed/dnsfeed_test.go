@@ -22,7 +22,7 @@ import (
 	"causeway/internal/dev/testenv"
 	"causeway/internal/dev/testenv/bubble"
 	"causeway/internal/scope"
-	"causeway/kvstore/etcd"
+	"causeway/kvstore/fake"
 	"causeway/lb"
 	"causeway/lb/globaldns"
 	"causeway/lb/globaldns/server"
@@ -281,11 +281,11 @@ func TestUpdatesHaveOnlyChangedNames(t *testing.T) {
 type publishing struct {
 	*testing.T
 	cfg   Config
-	store *etcd.Memory
+	store *fake.Memory
 }
 
 func newPublishing(t *testing.T) publishing {
-	p := publishing{T: t, cfg: testConfig(t), store: etcd.NewMemory()}
+	p := publishing{T: t, cfg: testConfig(t), store: fake.NewMemory()}
 	t.Cleanup(func() { _ = p.store.Close() })
 	p.cfg.Store = p.store
 	p.cfg.OnNodes = true

@@ -17,7 +17,7 @@ import (
 	"causeway/identity"
 	"causeway/identity/pki"
 	"causeway/kvstore"
-	"causeway/kvstore/etcd"
+	"causeway/kvstore/fake"
 	"causeway/observe/flow"
 )
 
@@ -54,7 +54,7 @@ func newCluster(t *testing.T, name string, id identity.ClusterID, pods string) *
 	authority, err := pki.NewAuthority(name, time.Now())
 	must(t, err)
 	c := &cluster{
-		t: t, authority: authority, etcd: etcd.NewMemory(), peers: map[string]records.Peer{},
+		t: t, authority: authority, etcd: fake.NewMemory(), peers: map[string]records.Peer{},
 		info: identity.ClusterInfo{Name: name, ID: id, PodCIDRs: []netip.Prefix{netip.MustParsePrefix(pods)}},
 	}
 	t.Cleanup(func() { c.etcd.Close() })

@@ -15,6 +15,7 @@ import (
 
 	"causeway/internal/dev/testenv/bubble"
 	"causeway/kvstore/etcd"
+	"causeway/kvstore/fake"
 	"causeway/policy"
 	"causeway/policy/inspection"
 )
@@ -74,7 +75,7 @@ func advance(d time.Duration) {
 
 func TestKeeper(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		etcd := etcd.NewMemory().Client()
+		etcd := fake.NewMemory().Client()
 		defer etcd.Close()
 		source := &outage{Store: &Store{Etcd: etcd, Rules: func() []*policy.Inspection { return needs[shop] }}}
 		k := start(t, source)

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"causeway/identity/pki"
-	"causeway/kvstore/etcd"
+	"causeway/kvstore/fake"
 )
 
 type withCA struct {
@@ -24,7 +24,7 @@ func TestClockThatWasAheadDoesNotLockOut(t *testing.T) {
 	const skew = 1700 * time.Hour
 	dir := t.TempDir()
 	start := time.Now()
-	store := etcd.NewMemory()
+	store := fake.NewMemory()
 	defer store.Close()
 	ca, err := pki.Ensure(dir, "east", []string{"127.0.0.1"}, start)
 	if err != nil {

@@ -11,12 +11,12 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/clustermesh/table/tabletest"
 	"causeway/identity"
-	"causeway/kvstore/etcd"
+	"causeway/kvstore/fake"
 )
 
 func TestClustersThatAreFollowedNoMoreAreStale(t *testing.T) {
-	c := NewChannels(&Channel{Cluster: "east", ID: 1, Store: etcd.NewMemory()})
-	c.put(&Channel{Cluster: "west", ID: 2, Store: etcd.NewMemory()})
+	c := NewChannels(&Channel{Cluster: "east", ID: 1, Store: fake.NewMemory()})
+	c.put(&Channel{Cluster: "west", ID: 2, Store: fake.NewMemory()})
 	c.SetSynced(1)
 	if c.IsSynced(3) {
 		t.Error("what is left of a cluster may go before the records of peers have been read")
@@ -30,7 +30,7 @@ func TestClustersThatAreFollowedNoMoreAreStale(t *testing.T) {
 }
 
 func TestAChannelSaysWhenItsStoreNeverHadAHeartbeat(t *testing.T) {
-	store := etcd.NewMemory()
+	store := fake.NewMemory()
 	tables := tabletest.New(t)
 	info := identity.ClusterInfo{
 		Name: "west", ID: 2, PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.2.0.0/16")},

@@ -10,6 +10,7 @@ import (
 	"causeway/clustermesh/peering"
 	"causeway/kvstore"
 	"causeway/kvstore/etcd"
+	"causeway/kvstore/quota"
 )
 
 // connTracker tracks the TCP connections to a peer's etcd. Closing them makes the
@@ -39,7 +40,7 @@ func (p *Peers) openStore(c *Channel, files func(name string) string) (kvstore.S
 	return etcd.DialShared(p.ctx, etcd.Config{
 		Endpoints: c.Peer().StoreEndpoints, CAFile: files(peerCAFile), CertFile: files(peerCertFile),
 		KeyFile: files(peerKeyFile),
-		Quota:   etcd.Quota{Entries: p.cfg.Quota, Bytes: int64(p.cfg.Quota) * bytesPerEntry},
+		Quota:   quota.Quota{Entries: p.cfg.Quota, Bytes: int64(p.cfg.Quota) * bytesPerEntry},
 		Log:     p.cfg.Log.With("store", c.Cluster), Dial: c.conns.dial, Verify: storeVerifier(c),
 	}, etcd.SharedConfig{
 		Name: c.sharedAs,

@@ -13,12 +13,12 @@ import (
 	"causeway/clustermesh/table/tabletest"
 	"causeway/identity"
 	"causeway/internal/dev/testenv/bubble"
-	"causeway/kvstore/etcd"
+	"causeway/kvstore/fake"
 )
 
 func TestStatusOfAPeerWhoseEtcdIsAwayOrHasLostEntries(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		west := etcd.NewMemory()
+		west := fake.NewMemory()
 		put := func(key string, value []byte) {
 			if err := west.Put(t.Context(), key, value); err != nil {
 				t.Fatal(err)

@@ -22,7 +22,7 @@ import (
 	"causeway/clustermesh/table/tabletest"
 	"causeway/identity"
 	"causeway/identity/pki"
-	"causeway/kvstore/etcd"
+	"causeway/kvstore/fake"
 )
 
 // fakeAgent records the calls that Peers makes to the links and to gossip.
@@ -96,7 +96,7 @@ func peerRecord(t *testing.T, store string) records.Peer {
 // A record is enough to watch a peer, even after a restart while the local etcd
 // is unavailable. Deleting the record removes all of the peer's state.
 func TestPeersAreFollowedAsTheRecordsHaveThem(t *testing.T) {
-	own := etcd.NewMemory()
+	own := fake.NewMemory()
 	tables := tabletest.New(t)
 	dir := filepath.Join(t.TempDir(), "peers")
 	start := func(ctx context.Context) (*Peers, *fakeAgent, chan error) {
@@ -172,7 +172,7 @@ func TestPeersAreFollowedAsTheRecordsHaveThem(t *testing.T) {
 }
 
 func TestProblemOfAPeerThatCannotBeWatchedEnds(t *testing.T) {
-	own := etcd.NewMemory()
+	own := fake.NewMemory()
 	agent := &fakeAgent{}
 	refusals := table.NewRefusals()
 	defer own.Close()

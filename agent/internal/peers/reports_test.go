@@ -11,7 +11,7 @@ import (
 	"causeway/clustermesh/peering/records"
 	"causeway/identity"
 	"causeway/internal/dev/testenv/bubble"
-	"causeway/kvstore/etcd"
+	"causeway/kvstore/fake"
 )
 
 // delayedPeers respond after a latency that depends on the cluster.
@@ -40,7 +40,7 @@ func (noNodes) NodesToAsk(string) []identity.Node { return nil }
 // meshWithADeadPeer has the peers "dead", "far" and "near".
 func meshWithADeadPeer() Config {
 	latency := map[string]time.Duration{"dead": time.Hour, "far": 2 * reportWait, "near": time.Millisecond}
-	channels := NewChannels(&Channel{Cluster: "east", Local: true, Store: etcd.NewMemory()})
+	channels := NewChannels(&Channel{Cluster: "east", Local: true, Store: fake.NewMemory()})
 	for name := range latency {
 		channels.peers[name] = &Channel{Cluster: name, record: records.Peer{Cluster: identity.ClusterInfo{Name: name}}}
 	}

@@ -9,7 +9,7 @@ import (
 	"causeway/clustermesh/table/tabletest"
 	"causeway/datapath"
 	"causeway/identity"
-	"causeway/kvstore/etcd"
+	"causeway/kvstore/fake"
 	"causeway/observe/api"
 )
 
@@ -30,7 +30,7 @@ func (l *calicoLink) Find(string) (datapath.PodLink, bool, error) {
 }
 
 func TestClaimsOfANumberedNode(t *testing.T) {
-	cfg := dualStackConfig(t, etcd.NewMemory())
+	cfg := dualStackConfig(t, fake.NewMemory())
 	link := &calicoLink{index: 7}
 	cfg.Node.PodCIDRs = nil
 	cfg.Node.Number = 9

@@ -31,7 +31,7 @@ import (
 	"causeway/identity"
 	"causeway/k8s"
 	"causeway/k8s/cni"
-	"causeway/kvstore/etcd"
+	"causeway/kvstore/fake"
 	"causeway/observe/api"
 )
 
@@ -209,7 +209,7 @@ func (f *fakePods) PodLabels(_ context.Context, namespace, name, uid string) (id
 type cniNode struct {
 	cfg    Config
 	socket string
-	store  *etcd.Memory
+	store  *fake.Memory
 	links  podLinks
 	source *fakePods
 	tables *table.Tables
@@ -224,7 +224,7 @@ type cniNode struct {
 
 func newCNINode(t *testing.T) *cniNode {
 	t.Helper()
-	store := etcd.NewMemory()
+	store := fake.NewMemory()
 	links := t.TempDir()
 	t.Setenv(pluginLinks, links)
 	t.Setenv(pluginTimeout, tabletest.Patience.String())
@@ -899,7 +899,7 @@ func TestAPodsLabelsChangeWhileItRuns(t *testing.T) {
 }
 
 // waitUsed waits until want identities are in use.
-func waitUsed(t *testing.T, store *etcd.Memory, want int) {
+func waitUsed(t *testing.T, store *fake.Memory, want int) {
 	t.Helper()
 	for deadline := time.Now().Add(tabletest.Patience); used(t, store) != want; time.Sleep(time.Millisecond) {
 		if time.Now().After(deadline) {

@@ -9,7 +9,7 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/clustermesh/table/tabletest"
 	"causeway/identity"
-	"causeway/kvstore/etcd"
+	"causeway/kvstore/fake"
 )
 
 func TestReusedIPWaitsOnlyAfterAnotherWorkload(t *testing.T) {
@@ -48,7 +48,7 @@ func TestReusedIPWaitsOnlyAfterAnotherWorkload(t *testing.T) {
 }
 
 func TestIPFromAnotherNodeWaits(t *testing.T) {
-	cfg := dualStackConfig(t, etcd.NewMemory())
+	cfg := dualStackConfig(t, fake.NewMemory())
 	away := false
 	cfg.Node.PodCIDRs = nil
 	cfg.Node.Number = 9

@@ -22,7 +22,7 @@ import (
 	"causeway/datapath"
 	"causeway/identity"
 	"causeway/kvstore"
-	"causeway/kvstore/etcd"
+	"causeway/kvstore/fake"
 	"causeway/lb"
 	"causeway/observe/api"
 )
@@ -95,7 +95,7 @@ type dualStackNode struct {
 
 func startDualStackNode(t *testing.T) dualStackNode {
 	t.Helper()
-	cfg := dualStackConfig(t, etcd.NewMemory())
+	cfg := dualStackConfig(t, fake.NewMemory())
 	n := dualStackNode{tables: cfg.Tables, links: &fakeLinks{made: map[string]identity.Endpoint{}}}
 	n.pods = newWithLinks(cfg, n.links)
 	local, err := clustermesh.NewOwn(clustermesh.OwnConfig{
@@ -214,7 +214,7 @@ func TestADualStackPodIsReachedAtBothItsAddresses(t *testing.T) {
 
 func TestAnAddressThatWasNotNeededIsFreeAgain(t *testing.T) {
 	links := &fakeLinks{made: map[string]identity.Endpoint{}, fail: errors.New("no such device")}
-	cfg := dualStackConfig(t, etcd.NewMemory())
+	cfg := dualStackConfig(t, fake.NewMemory())
 	cfg.Node.PodCIDRs = []netip.Prefix{netip.MustParsePrefix("10.1.1.0/29"), netip.MustParsePrefix("fd00:10:0:1::/125")}
 	p := newWithLinks(cfg, links)
 	for range 20 { // more than there are addresses
@@ -249,7 +249,7 @@ func TestPodsOfAnEarlierLife(t *testing.T) {
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			links := &fakeLinks{made: map[string]identity.Endpoint{}}
-			cfg := dualStackConfig(t, etcd.NewMemory())
+			cfg := dualStackConfig(t, fake.NewMemory())
 			before := newWithLinks(cfg, links)
 			kept := identity.Endpoint{Namespace: "default", Name: "a", Labels: identity.Labels{"app": "a"},
 				Identity: identity.Compose(1, 300), HostLink: "cwa",

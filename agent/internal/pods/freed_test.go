@@ -9,7 +9,7 @@ import (
 
 	"causeway/clustermesh/table/tabletest"
 	"causeway/identity"
-	"causeway/kvstore/etcd"
+	"causeway/kvstore/fake"
 )
 
 // A step is +POD, -POD, restart, reboot, or forget, which removes the record as if
@@ -26,7 +26,7 @@ func TestFreedIPsAreReusedLast(t *testing.T) {
 		{"without a record", "+a +b -a forget reboot +c +d +e", "4 5 6 4 5"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			cfg := dualStackConfig(t, etcd.NewMemory())
+			cfg := dualStackConfig(t, fake.NewMemory())
 			cfg.Node.PodCIDRs = []netip.Prefix{netip.MustParsePrefix("10.1.1.0/29")}
 			n := dualStackNode{links: &fakeLinks{made: map[string]identity.Endpoint{}}}
 			start := func() {
@@ -86,7 +86,7 @@ func TestTheRecordOfALargeCIDRIsBounded(t *testing.T) {
 }
 
 func TestForwardersReuseIPsLast(t *testing.T) {
-	cfg := dualStackConfig(t, etcd.NewMemory())
+	cfg := dualStackConfig(t, fake.NewMemory())
 	cfg.Node.Chained = true
 	cfg.Node.PodCIDRs = []netip.Prefix{netip.MustParsePrefix("10.1.1.0/28")}
 	r := New(cfg).registry

@@ -10,7 +10,7 @@ import (
 	"causeway/clustermesh/table/tabletest"
 	"causeway/identity"
 	"causeway/kvstore"
-	"causeway/kvstore/etcd"
+	"causeway/kvstore/fake"
 	"causeway/observe/api"
 )
 
@@ -32,7 +32,7 @@ func used(t *testing.T, store kvstore.Store) int {
 }
 
 func TestAFailedAddGivesItsIdentityBack(t *testing.T) {
-	store := etcd.NewMemory()
+	store := fake.NewMemory()
 	p := newTestPods(t, store)
 	_, err := p.add(context.Background(), api.EndpointRequest{Name: "a", NetNS: "/run/netns/that-does-not-exist"})
 	if err == nil || api.StatusOf(err) != http.StatusBadRequest {
@@ -44,7 +44,7 @@ func TestAFailedAddGivesItsIdentityBack(t *testing.T) {
 }
 
 func TestWhoAskedMayBeGoneWhenAnEndpointIsDeleted(t *testing.T) {
-	store := etcd.NewMemory()
+	store := fake.NewMemory()
 	for range 20 {
 		p := newTestPods(t, store)
 		ep := identity.Endpoint{
@@ -68,7 +68,7 @@ func TestWhoAskedMayBeGoneWhenAnEndpointIsDeleted(t *testing.T) {
 
 func TestKnownLabelsNeedNoStore(t *testing.T) {
 	for range 8 { // the bug was intermittent
-		store := etcd.Waiting{Memory: etcd.NewMemory()}
+		store := fake.Waiting{Memory: fake.NewMemory()}
 		p := newTestPods(t, store)
 		labels := identity.Labels{"app": "a"}
 		tabletest.Put(t, p.cfg.Tables, p.cfg.Tables.Identities, identity.Identity{
@@ -89,7 +89,7 @@ func setIdentityTimeout(t *testing.T, d time.Duration) {
 }
 
 func TestWhatAnAddInVainMadeIsTakenBack(t *testing.T) {
-	store := etcd.NewMemory()
+	store := fake.NewMemory()
 	p := newTestPods(t, store)
 	ep := identity.Endpoint{
 		Namespace: "default", Name: "a", Labels: identity.Labels{"app": "a"}, Address: netip.MustParseAddr("10.1.1.5"),

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"causeway/kvstore/etcd"
+	"causeway/kvstore/fake"
 )
 
 func TestStaleNodeRevertsNoPolicy(t *testing.T) {
@@ -23,7 +24,7 @@ func TestStaleNodeRevertsNoPolicy(t *testing.T) {
 		n.must(err)
 		n.advance(retryInterval)
 
-		n.config.Store = etcd.NewMemory().Client()
+		n.config.Store = fake.NewMemory().Client()
 		for i, file := range []string{stale, current, stale} {
 			startNode(file)
 			stored, err := n.declared.list(n.Context())
@@ -44,7 +45,7 @@ func TestInvalidDocumentKeepsItsLastVersion(t *testing.T) {
 		n.must(n.declared.set.Change(n.Context(), map[string][]byte{valid.Path(): []byte("damaged")}))
 		n.advance(retryInterval)
 
-		etcd := etcd.NewMemory().Client()
+		etcd := fake.NewMemory().Client()
 		etcd.Disconnect()
 		n.config.Store = etcd
 		for range 2 {

@@ -21,7 +21,7 @@ import (
 	"causeway/internal/dev/testenv/bubble"
 	"causeway/internal/version"
 	"causeway/k8s"
-	"causeway/kvstore/etcd"
+	"causeway/kvstore/fake"
 	"causeway/observe/api"
 	"causeway/policy"
 )
@@ -228,7 +228,7 @@ func onNode(t *testing.T, test func(*testNode)) {
 				Cluster: "east", ClusterID: 1, Name: "node1", Address: netip.MustParseAddr("172.29.1.11"), Local: true,
 				Release: version.Current(),
 			},
-			Store: etcd.NewMemory().Client(), File: filepath.Join(t.TempDir(), "policies.json"),
+			Store: fake.NewMemory().Client(), File: filepath.Join(t.TempDir(), "policies.json"),
 			Mesh: fakeMesh{}, AwaitProxy: func() {}, Log: slog.New(slog.DiscardHandler),
 		}
 		defer func() { n.stop() }()

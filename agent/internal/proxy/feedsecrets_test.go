@@ -9,7 +9,7 @@ import (
 	"causeway/clustermesh/table/tabletest"
 	"causeway/internal/dev/testenv/bubble"
 	"causeway/kvstore"
-	"causeway/kvstore/etcd"
+	"causeway/kvstore/fake"
 	"causeway/lb"
 	"causeway/lb/routing"
 )
@@ -17,7 +17,7 @@ import (
 func TestPodsProxyGetsOnlyTheSecretsOfItsRoutes(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		tables := tabletest.New(t)
-		store := etcd.NewMemory()
+		store := fake.NewMemory()
 		t.Cleanup(func() { store.Close() })
 		rows := gatewayrows.New(gatewayrows.Config{Tables: tables, Store: store, Log: slog.New(slog.DiscardHandler)})
 		tabletest.Run(t, rows.Run)

@@ -34,7 +34,7 @@ import (
 	"causeway/internal/dev/testenv"
 	"causeway/internal/dev/testenv/bubble"
 	"causeway/kvstore"
-	"causeway/kvstore/etcd"
+	"causeway/kvstore/fake"
 	"causeway/lb"
 	"causeway/lb/l7/state"
 	"causeway/lb/routing"
@@ -86,7 +86,7 @@ func recorded(t *testing.T, f *Feed) func() string {
 func TestRoutingFeeds(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		tables := tabletest.New(t)
-		store := etcd.NewMemory()
+		store := fake.NewMemory()
 		t.Cleanup(func() { store.Close() })
 		rows := gatewayrows.New(gatewayrows.Config{Tables: tables, Store: store, Log: slog.New(slog.DiscardHandler)})
 		deriver := services.New(tables, identity.Node{Cluster: "east", ClusterID: 1, Name: "node1"}, nil,

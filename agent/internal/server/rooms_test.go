@@ -26,7 +26,7 @@ import (
 	"causeway/clustermesh/table/tabletest"
 	"causeway/datapath"
 	"causeway/identity"
-	"causeway/kvstore/etcd"
+	"causeway/kvstore/fake"
 	"causeway/lb"
 	"causeway/observe/api"
 	"causeway/tunnel/host"
@@ -67,7 +67,7 @@ func (noCerts) List() []api.Cert { return []api.Cert{} }
 func newIdleServer(t *testing.T) *Server {
 	tables := tabletest.New(t)
 	refusals := table.NewRefusals()
-	store := etcd.NewMemory()
+	store := fake.NewMemory()
 	node := identity.Node{Cluster: "east", ClusterID: 1, Name: "node1", Address: netip.MustParseAddr("172.29.1.11")}
 	own := &peers.Channel{Cluster: "east", ID: 1, Local: true, Store: store,
 		Follower: clustermesh.NewFollower(clustermesh.FollowerConfig{

@@ -12,7 +12,7 @@ import (
 
 	"causeway/clustermesh/table/tabletest"
 	"causeway/kvstore"
-	"causeway/kvstore/etcd"
+	"causeway/kvstore/fake"
 	"causeway/lb"
 	"causeway/observe/api"
 )
@@ -33,7 +33,7 @@ func stored(t *testing.T, store kvstore.Store) int {
 }
 
 func TestAFileIsAppliedInFullOrNotAtAll(t *testing.T) {
-	store := etcd.NewMemory()
+	store := fake.NewMemory()
 	s := newServices(t, store)
 	const ip = ", clusterIP: 192.0.2.7"
 	if _, err := s.Apply(t.Context(), file(named("a", ip), named("b", ip))); err == nil ||
@@ -61,7 +61,7 @@ func TestAFileIsAppliedInFullOrNotAtAll(t *testing.T) {
 }
 
 func TestAServiceThatCannotBeReadIsWrittenOver(t *testing.T) {
-	store := etcd.NewMemory()
+	store := fake.NewMemory()
 	s := newServices(t, store)
 	const ip = ", clusterIP: 192.0.2.7"
 	if _, err := s.Apply(t.Context(), manifest(ip)); err != nil {
@@ -85,12 +85,12 @@ func TestAServiceThatCannotBeReadIsWrittenOver(t *testing.T) {
 }
 
 func TestAnAddressThatAServiceIsKnownByIsNotGivenAway(t *testing.T) {
-	s := newServices(t, etcd.NewMemory())
+	s := newServices(t, fake.NewMemory())
 	results, err := s.Apply(t.Context(), manifest(""))
 	if err != nil {
 		t.Fatal(err)
 	}
-	s.Store = etcd.NewMemory() // etcd lost its data, but the tables have the service
+	s.Store = fake.NewMemory() // etcd lost its data, but the tables have the service
 	tabletest.Put(t, s.Tables, s.Tables.Services,
 		tabletest.Shop("east", 1, results[0].ClusterIPs[0], func(s *lb.Service) { s.Name.Name = "held" }))
 	results2, err := s.Apply(t.Context(), manifest(""))
@@ -101,7 +101,7 @@ func TestAnAddressThatAServiceIsKnownByIsNotGivenAway(t *testing.T) {
 
 // conflictingStore fails transactions as if another writer had been faster.
 type conflictingStore struct {
-	*etcd.Memory
+	*fake.Memory
 	left int
 }
 
@@ -120,7 +120,7 @@ func (r *conflictingStore) Txn(ctx context.Context, conds []kvstore.Condition, o
 }
 
 func TestADeletionThatLostARaceIsTriedAgain(t *testing.T) {
-	store := etcd.NewMemory()
+	store := fake.NewMemory()
 	s := newServices(t, store)
 	name := lb.Name{Namespace: "default", Name: "shop"}
 	if _, err := s.Apply(t.Context(), manifest("")); err != nil {
@@ -159,7 +159,7 @@ func reserved(t *testing.T, store kvstore.Store) []string {
 }
 
 func TestAServiceHasAnAddressOfEachFamilyThatItAsksFor(t *testing.T) {
-	store := etcd.NewMemory()
+	store := fake.NewMemory()
 	s := newDualStackServices(t, store)
 	var had []string
 	// The cases are applied in order. "4" and "6" stand for a newly allocated
@@ -212,7 +212,7 @@ func TestAServiceHasAnAddressOfEachFamilyThatItAsksFor(t *testing.T) {
 }
 
 func TestAServiceThatAsksForAFamilyInVain(t *testing.T) {
-	store := etcd.NewMemory()
+	store := fake.NewMemory()
 	single := newServices(t, store)
 	both := newDualStackServices(t, store)
 	if _, err := both.Apply(t.Context(), named("other", ", clusterIPs: [192.0.2.7, 'fd00:1::7']")); err != nil {

@@ -6,11 +6,11 @@ import (
 	"strings"
 	"testing"
 
-	"causeway/kvstore/etcd"
+	"causeway/kvstore/fake"
 )
 
 func TestApplyLimitCountsOnlyChangedServices(t *testing.T) {
-	s := newServices(t, etcd.NewMemory())
+	s := newServices(t, fake.NewMemory())
 	s.Cluster.ServiceCIDRs = []netip.Prefix{netip.MustParsePrefix("100.64.64.0/20")}
 	apply := func(n int) error {
 		var file strings.Builder

@@ -15,7 +15,7 @@ import (
 	"causeway/clustermesh/table/tabletest"
 	"causeway/identity"
 	"causeway/kvstore"
-	"causeway/kvstore/etcd"
+	"causeway/kvstore/fake"
 	"causeway/lb"
 	"causeway/observe/api"
 )
@@ -154,7 +154,7 @@ func newServices(t *testing.T, store kvstore.Store) *Declarer {
 }
 
 func TestApplyAllocatesHonoursAndKeepsAddresses(t *testing.T) {
-	store := etcd.NewMemory()
+	store := fake.NewMemory()
 	s := newServices(t, store)
 	apply := func(extra, action, ip string) {
 		t.Helper()
@@ -195,7 +195,7 @@ func TestApplyAllocatesHonoursAndKeepsAddresses(t *testing.T) {
 }
 
 func TestRefusedManifestsChangeNothing(t *testing.T) {
-	store := etcd.NewMemory()
+	store := fake.NewMemory()
 	s := newServices(t, store)
 	bad := append(manifest(""), []byte("---\napiVersion: v1\nkind: Service\nmetadata: {name: b, annotations: {service.cilium.io/global: \"true\", service.cilium.io/affinity: nearby}}\nspec: {selector: {app: b}, ports: [{port: 80}]}\n")...)
 	if _, err := s.Apply(context.Background(), bad); err == nil || !strings.Contains(err.Error(), "nearby") {
@@ -210,7 +210,7 @@ func TestRefusedManifestsChangeNothing(t *testing.T) {
 }
 
 func TestServicesOfKubernetesAreDeclaredThereAlone(t *testing.T) {
-	store := etcd.NewMemory()
+	store := fake.NewMemory()
 	s := newServices(t, store)
 	s.Kubernetes = true
 	_, applied := s.Apply(t.Context(), manifest(""))

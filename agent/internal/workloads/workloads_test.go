@@ -38,7 +38,7 @@ import (
 	"causeway/internal/dev/testenv"
 	"causeway/internal/dev/testenv/port"
 	"causeway/kvstore"
-	"causeway/kvstore/etcd"
+	"causeway/kvstore/fake"
 	"causeway/policy"
 )
 
@@ -48,7 +48,7 @@ type node struct {
 	*svid.Issuer
 	cfg    Config
 	tables *table.Tables
-	etcd   *etcd.Memory
+	etcd   *fake.Memory
 	server *Server
 	stop   func()
 	// failure makes the authority fail.
@@ -76,7 +76,7 @@ func (n *node) Trust(ctx context.Context) (svid.Trust, error) {
 }
 
 func newNode(t *testing.T, cluster string, ttl time.Duration) *node {
-	n := &node{T: t, etcd: etcd.NewMemory()}
+	n := &node{T: t, etcd: fake.NewMemory()}
 	log := slog.New(slog.DiscardHandler)
 	t.Cleanup(func() { n.etcd.Close() })
 	var err error

@@ -16,7 +16,7 @@ import (
 	"causeway/clustermesh/peering/castore"
 	"causeway/identity/pki"
 	"causeway/kvstore"
-	"causeway/kvstore/etcd"
+	"causeway/kvstore/fake"
 	"causeway/observe/api"
 )
 
@@ -31,7 +31,7 @@ func start(t *testing.T) (*api.Client, kvstore.Store, *pki.Authority) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	store := etcd.NewMemory()
+	store := fake.NewMemory()
 	socket := filepath.Join(dir, "admin.sock")
 	h := New(Config{
 		Cluster: "east", Authority: ca, Store: store, NodeCredentials: true, Log: slog.New(slog.DiscardHandler),

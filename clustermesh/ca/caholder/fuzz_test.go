@@ -15,7 +15,7 @@ import (
 	"causeway/identity"
 	"causeway/identity/pki"
 	"causeway/internal/dev/testenv/fuzzdoc"
-	"causeway/kvstore/etcd"
+	"causeway/kvstore/fake"
 	"causeway/observe/api"
 	"causeway/policy"
 )
@@ -49,7 +49,7 @@ func FuzzRestore(f *testing.F) {
 		for _, key := range slices.Sorted(maps.Keys(file.Values)) {
 			file.Entries = append(file.Entries, api.BackupEntry{Key: key, Value: file.Values[key]})
 		}
-		store := etcd.NewMemory()
+		store := fake.NewMemory()
 		defer store.Close()
 		if err := store.Put(t.Context(), gossipkeys.RingKey, []byte("{}")); err != nil {
 			t.Fatal(err)

@@ -6,7 +6,7 @@ import (
 
 	"causeway/kvstore"
 	"causeway/kvstore/durable"
-	"causeway/kvstore/etcd"
+	"causeway/kvstore/fake"
 	"causeway/policy"
 	"causeway/policy/policyset"
 )
@@ -78,6 +78,6 @@ func TestRestoreKeepsWithdrawnAccess(t *testing.T) {
 	restore(true, "shop stays hidden", "Consent/west")
 
 	backup.Options.Widen = false
-	store.(*etcd.Memory).Wipe()
+	store.(*fake.Memory).Wipe()
 	restore(true)
 }

@@ -28,6 +28,7 @@ import (
 	"causeway/internal/dev/testenv/port"
 	"causeway/kvstore"
 	"causeway/kvstore/etcd"
+	"causeway/kvstore/server"
 	"causeway/observe/api"
 )
 
@@ -90,7 +91,7 @@ func (c *cluster) startEtcd() {
 	must(t, err)
 	ready := make(chan struct{})
 	c.stopEtcd = background(t, func(ctx context.Context) error {
-		return etcd.Serve(ctx, etcd.ServerConfig{
+		return server.Serve(ctx, server.Config{
 			DataDir: t.TempDir(), ListenClient: c.etcd, UnsafeNoFsync: true, LogOutput: io.Discard, Confinement: Rules{"east"},
 			CAFile: c.file("ca.crt"), CertFile: c.file("server.crt"), KeyFile: c.file("server.key"), Ready: func(net.Addr) { close(ready) },
 		})

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"causeway/identity/pki"
-	"causeway/kvstore/etcd"
+	"causeway/kvstore/fake"
 )
 
 func newTestAuthority(t *testing.T) *pki.Authority {
@@ -21,7 +21,7 @@ func newTestAuthority(t *testing.T) *pki.Authority {
 
 func TestStoreAuthority(t *testing.T) {
 	ctx := t.Context()
-	store := etcd.NewMemory()
+	store := fake.NewMemory()
 	defer store.Close()
 	a := newTestAuthority(t)
 	other := newTestAuthority(t)

@@ -13,7 +13,7 @@ import (
 	"causeway/internal/codec"
 	"causeway/internal/dev/testenv/bubble"
 	"causeway/kvstore"
-	"causeway/kvstore/etcd"
+	"causeway/kvstore/fake"
 )
 
 // samplePeer is west, as it is in east's store.
@@ -73,7 +73,7 @@ func TestPeerIsRefused(t *testing.T) {
 func TestWatchPeers(t *testing.T) { bubble.Test(t, testWatchPeers) }
 
 func testWatchPeers(t *testing.T) {
-	store := etcd.NewMemory()
+	store := fake.NewMemory()
 	defer store.Close()
 	ctx, cancel := context.WithCancel(t.Context())
 	lists := WatchPeers(ctx, store)

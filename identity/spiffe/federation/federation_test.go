@@ -23,6 +23,7 @@ import (
 
 	"causeway/identity/spiffe/svid"
 	"causeway/kvstore/etcd"
+	"causeway/kvstore/fake"
 )
 
 func must[T any](value T, err error) T {
@@ -45,7 +46,7 @@ type cluster struct {
 }
 
 func newCluster(t *testing.T, domain string) *cluster {
-	etcd := etcd.NewMemory()
+	etcd := fake.NewMemory()
 	t.Cleanup(func() { etcd.Close() })
 	c := &cluster{T: t, ca: &svid.EtcdStore{Etcd: etcd, Cluster: "east"}}
 	c.start(must(svid.NewIssuer(svid.Config{

@@ -20,7 +20,7 @@ import (
 	"github.com/spiffe/go-spiffe/v2/svid/x509svid"
 
 	"causeway/kvstore"
-	"causeway/kvstore/etcd"
+	"causeway/kvstore/fake"
 )
 
 const testDomain = "east.mesh"
@@ -48,7 +48,7 @@ type cluster struct {
 	*testing.T
 	now     time.Time
 	store   *EtcdStore
-	etcd    *etcd.Memory // for the bundle
+	etcd    *fake.Memory // for the bundle
 	issuers [2]*Issuer
 	issued  [][]*x509.Certificate
 
@@ -60,7 +60,7 @@ func (c *cluster) KeyPair(context.Context) (KeyPair, error) { return c.pair, c.p
 func (c *cluster) String() string                           { return "Secret ns/corporate" }
 
 func newCluster(t *testing.T, external *KeyPair) *cluster {
-	c := &cluster{T: t, now: time.Now(), etcd: etcd.NewMemory()}
+	c := &cluster{T: t, now: time.Now(), etcd: fake.NewMemory()}
 	t.Cleanup(func() { c.etcd.Close() })
 	private := c.etcd.Client()
 	t.Cleanup(func() { private.Close() })

@@ -26,14 +26,14 @@ import (
 	"causeway/internal/dev/testenv"
 	"causeway/internal/dev/testenv/port"
 	"causeway/kvstore"
-	"causeway/kvstore/etcd"
+	"causeway/kvstore/fake"
 )
 
 // jwtCluster is two issuers of JWT-SVIDs with one store, on a fake clock.
 type jwtCluster struct {
 	*testing.T
 	now     time.Time
-	etcd    *etcd.Memory
+	etcd    *fake.Memory
 	issuers [2]*Issuer
 	// outage makes the store of the signing keys fail.
 	outage error
@@ -52,7 +52,7 @@ func (s flakyJWTStore) Load(ctx context.Context) (Stored, error) {
 }
 
 func newJWTCluster(t *testing.T, settings JWTSettings) *jwtCluster {
-	c := &jwtCluster{T: t, now: time.Now(), etcd: etcd.NewMemory()}
+	c := &jwtCluster{T: t, now: time.Now(), etcd: fake.NewMemory()}
 	t.Cleanup(func() { c.etcd.Close() })
 	for n := range c.issuers {
 		cfg := must(settings.Parse(JWTFlags))

@@ -9,14 +9,14 @@ import (
 	"testing/synctest"
 
 	"causeway/internal/dev/testenv/bubble"
-	"causeway/kvstore/etcd"
+	"causeway/kvstore/fake"
 )
 
 func TestAgentsGetTheLeadersMessages(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
-		etcd := etcd.NewMemory()
+		etcd := fake.NewMemory()
 		var reader Reader
 		go reader.Run(ctx, etcd)
 

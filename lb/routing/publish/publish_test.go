@@ -13,7 +13,7 @@ import (
 
 	"causeway/internal/dev/testenv/bubble"
 	"causeway/kvstore"
-	"causeway/kvstore/etcd"
+	"causeway/kvstore/fake"
 	"causeway/lb/routing"
 )
 
@@ -85,7 +85,7 @@ func expect(t *testing.T, store kvstore.Store, want ...string) {
 
 func TestSuccessorWritesOnlyDifferences(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		store := etcd.NewMemory()
+		store := fake.NewMemory()
 		defer store.Close()
 		first := start(t, store.Client(), route("a", "1"), route("b", "1"), route("c", "1"))
 		start(t, store.Client(), route("a", "1"), route("b", "2"))
@@ -103,10 +103,10 @@ func TestSuccessorWritesOnlyDifferences(t *testing.T) {
 }
 
 func TestRecovery(t *testing.T) {
-	for name, fault := range map[string]func(*etcd.Memory, *candidate){
-		"data loss":     func(s *etcd.Memory, c *candidate) { c.write(route("b", "1")); synctest.Wait(); s.Wipe() },
-		"lease expired": func(s *etcd.Memory, c *candidate) { c.write(route("b", "1")); s.ExpireLeases() },
-		"outage": func(s *etcd.Memory, c *candidate) {
+	for name, fault := range map[string]func(*fake.Memory, *candidate){
+		"data loss":     func(s *fake.Memory, c *candidate) { c.write(route("b", "1")); synctest.Wait(); s.Wipe() },
+		"lease expired": func(s *fake.Memory, c *candidate) { c.write(route("b", "1")); s.ExpireLeases() },
+		"outage": func(s *fake.Memory, c *candidate) {
 			s.Disconnect()
 			if err := c.write(route("b", "1")).Wait(context.Background()); !errors.Is(err, ErrEnded) {
 				panic(fmt.Sprint("Wait during an outage returned ", err))
@@ -118,7 +118,7 @@ func TestRecovery(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
-				store := etcd.NewMemory()
+				store := fake.NewMemory()
 				fault(store, start(t, store, route("a", "1")))
 				time.Sleep(lastRetry)
 				expect(t, store, "a=1", "b=1")
@@ -129,7 +129,7 @@ func TestRecovery(t *testing.T) {
 
 func TestDeposedLeaderCannotWrite(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		store := etcd.NewMemory()
+		store := fake.NewMemory()
 		defer store.Close()
 		first := start(t, store.Client(), route("a", "old"))
 		paused := first.write()
@@ -170,7 +170,7 @@ func TestLargeWritesKeepTheirOrder(t *testing.T) {
 			rows = append(rows, route(fmt.Sprint(i), strings.Repeat("x", 900<<10*(i/298))))
 			want = append(want, rows[len(rows)-1].Key().String())
 		}
-		store := &limited{Store: etcd.NewMemory()}
+		store := &limited{Store: fake.NewMemory()}
 		if err := start(t, store, rows...).write().Wait(t.Context()); err != nil {
 			t.Fatal(err)
 		}
@@ -182,7 +182,7 @@ func TestLargeWritesKeepTheirOrder(t *testing.T) {
 
 func TestChanges(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		store := etcd.NewMemory()
+		store := fake.NewMemory()
 		c := start(t, store, route("a", "1"), route("b", "1"), route("c", "1"))
 		c.write(route("a", "2"), routing.Change{Gone: new(route("b", "").Key())}, route("a", "3"))
 		expect(t, store, "a=3", "c=1")

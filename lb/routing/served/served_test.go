@@ -10,11 +10,12 @@ import (
 
 	"causeway/internal/dev/testenv/bubble"
 	"causeway/kvstore/etcd"
+	"causeway/kvstore/fake"
 )
 
 func TestRecordsFollowTheReports(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		etcd := etcd.NewMemory()
+		etcd := fake.NewMemory()
 		address := netip.MustParseAddr("2001:db8::9")
 		one := []netip.Addr{address}
 		ctx, cancel := context.WithCancel(t.Context())

@@ -18,7 +18,7 @@ import (
 	"time"
 
 	"causeway/internal/dev/testenv/port"
-	"causeway/kvstore/etcd"
+	"causeway/kvstore/server"
 )
 
 // etcdEnv makes this program an etcd server. Its value is an etcdConfig.
@@ -31,7 +31,7 @@ func serveEtcd(ctx context.Context, config string) error {
 	if err := json.Unmarshal([]byte(config), &c); err != nil {
 		return err
 	}
-	return etcd.Serve(ctx, etcd.ServerConfig{
+	return server.Serve(ctx, server.Config{
 		DataDir: c.Data, ListenClient: c.Client, ListenHealth: c.Metrics, LogLevel: "error",
 		CAFile: filepath.Join(c.PKI, "ca.crt"), CertFile: filepath.Join(c.PKI, "server.crt"), KeyFile: filepath.Join(c.PKI, "server.key"),
 		// The etcds share one disk, whose latency is not under test.

@@ -7,11 +7,11 @@ import (
 	"time"
 
 	"causeway/agent/internal/statefile"
-	"causeway/kvstore/etcd"
+	"causeway/kvstore/fake"
 )
 
 func TestApplyNamesRejectedEnvoyFieldsOnce(t *testing.T) {
-	withStore(t, func(t *testing.T, store *etcd.Memory) {
+	withStore(t, func(t *testing.T, store *fake.Memory) {
 		a := startAgent(t, store, always)
 		a.expect("POST", "", `{apiVersion: cilium.io/v2, kind: CiliumClusterwideEnvoyConfig, metadata: {name: admin},
   spec: {resources: [{"@type": type.googleapis.com/envoy.config.route.v3.RouteConfiguration, name: unused}]}}`,
@@ -38,7 +38,7 @@ func TestNodesSaveEnvoyObjectsWithoutSecrets(t *testing.T) {
 		"a key in a JWKS":  {`{local_jwks: {inline_string: '{"keys":[{"kty":"EC","d":"aHVudGVyMg"}]}'}}`, true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			withStore(t, func(t *testing.T, store *etcd.Memory) {
+			withStore(t, func(t *testing.T, store *fake.Memory) {
 				a := startAgent(t, store, always)
 				a.expect("POST", "", envoyObject(tc.resource), "created")
 				a.stop()
@@ -59,7 +59,7 @@ func TestNodesSaveEnvoyObjectsWithoutSecrets(t *testing.T) {
 
 // A state file may withhold an object that is no secret.
 func TestWithheldEnvoyObjectIsSavedFromEtcd(t *testing.T) {
-	withStore(t, func(t *testing.T, store *etcd.Memory) {
+	withStore(t, func(t *testing.T, store *fake.Memory) {
 		a := startAgent(t, store, always)
 		a.expect("POST", "", envoyObject(privateRoutes), "created")
 		a.stop()

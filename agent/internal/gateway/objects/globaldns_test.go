@@ -7,12 +7,12 @@ import (
 	"testing/synctest"
 
 	"causeway/clustermesh/table/tabletest"
-	"causeway/kvstore/etcd"
+	"causeway/kvstore/fake"
 	"causeway/lb/globaldns"
 )
 
 func TestAppliedGatewaysDeclareNames(t *testing.T) {
-	withStore(t, func(t *testing.T, store *etcd.Memory) {
+	withStore(t, func(t *testing.T, store *fake.Memory) {
 		a := &testAgent{T: t, Objects: New(Config{
 			Tables: tabletest.New(t), Store: store, Cluster: "east", Ready: always, DNSZones: []string{"g.test"},
 			Log: slog.New(slog.DiscardHandler),

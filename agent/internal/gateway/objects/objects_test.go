@@ -18,7 +18,7 @@ import (
 	"causeway/internal/dev/testenv/bubble"
 	"causeway/internal/l4"
 	"causeway/kvstore"
-	"causeway/kvstore/etcd"
+	"causeway/kvstore/fake"
 	"causeway/lb"
 	"causeway/lb/routing"
 	"causeway/observe/api"
@@ -54,11 +54,11 @@ type testAgent struct {
 	stop   func()
 }
 
-func startAgent(t *testing.T, store *etcd.Memory, ready func() bool, services ...lb.Service) *testAgent {
+func startAgent(t *testing.T, store *fake.Memory, ready func() bool, services ...lb.Service) *testAgent {
 	return startAgentOn(t, filepath.Join(t.TempDir(), "objects.json"), store, ready, services...)
 }
 
-func startAgentOn(t *testing.T, file string, store *etcd.Memory, ready func() bool, services ...lb.Service) *testAgent {
+func startAgentOn(t *testing.T, file string, store *fake.Memory, ready func() bool, services ...lb.Service) *testAgent {
 	a := &testAgent{T: t, tables: tabletest.New(t)}
 	tabletest.Put(t, a.tables, a.tables.Services, services...)
 	client := store.Client()
@@ -81,9 +81,9 @@ func startAgentOn(t *testing.T, file string, store *etcd.Memory, ready func() bo
 
 func always() bool { return true }
 
-func withStore(t *testing.T, test func(*testing.T, *etcd.Memory)) {
+func withStore(t *testing.T, test func(*testing.T, *fake.Memory)) {
 	bubble.Test(t, func(t *testing.T) {
-		store := etcd.NewMemory()
+		store := fake.NewMemory()
 		t.Cleanup(func() { store.Close() })
 		test(t, store)
 	})
@@ -132,7 +132,7 @@ func expectBackend(t *testing.T, store kvstore.Store, want string) {
 }
 
 func TestApplyAndDelete(t *testing.T) {
-	withStore(t, func(t *testing.T, store *etcd.Memory) {
+	withStore(t, func(t *testing.T, store *fake.Memory) {
 		a := startAgent(t, store, always)
 		if entries, _ := store.List(t.Context(), ""); len(entries) > 0 {
 			t.Errorf("an unused gateway wrote %s", entries[0].Key)
@@ -167,7 +167,7 @@ func TestApplyAndDelete(t *testing.T) {
 func TestIngressWarningsComeAndGo(t *testing.T) {
 	const ingress = `{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: shop, annotations: {%s}},
   spec: {defaultBackend: {service: {name: shop, port: {number: 80}}}}}`
-	withStore(t, func(t *testing.T, store *etcd.Memory) {
+	withStore(t, func(t *testing.T, store *fake.Memory) {
 		a := startAgent(t, store, always, tabletest.Shop("east", 1, "10.96.0.1"))
 		a.expect("POST", "", fmt.Sprintf(ingress, "nginx.ingress.kubernetes.io/auth-type: basic"),
 			"created [annotation nginx.ingress.kubernetes.io/auth-type is set without auth-secret")
@@ -182,7 +182,7 @@ func TestIngressWarningsComeAndGo(t *testing.T) {
 }
 
 func TestTakeoverAndDataLoss(t *testing.T) {
-	withStore(t, func(t *testing.T, store *etcd.Memory) {
+	withStore(t, func(t *testing.T, store *fake.Memory) {
 		shop := tabletest.Shop("east", 1, "10.96.0.1")
 		first := startAgent(t, store, always, shop)
 		first.expect("POST", "", bothYAML, "created []")
@@ -198,7 +198,7 @@ func TestTakeoverAndDataLoss(t *testing.T) {
 
 		// With no agent that remembers the objects, rows must stay until a restore.
 		rows, _ := store.List(t.Context(), routing.RowsPrefix)
-		other := etcd.NewMemory()
+		other := fake.NewMemory()
 		t.Cleanup(func() { other.Close() })
 		for _, e := range rows {
 			_ = other.Put(t.Context(), e.Key, e.Value)
@@ -209,10 +209,10 @@ func TestTakeoverAndDataLoss(t *testing.T) {
 }
 
 func TestStaleAgentRevivesNoRoute(t *testing.T) {
-	withStore(t, func(t *testing.T, store *etcd.Memory) {
+	withStore(t, func(t *testing.T, store *fake.Memory) {
 		current := startAgent(t, store, always)
 		stale := startAgent(t, store, func() bool { return false })
-		etcdOf := func(a *testAgent) *etcd.Memory { synctest.Wait(); return a.cfg.Store.(*etcd.Memory) }
+		etcdOf := func(a *testAgent) *fake.Memory { synctest.Wait(); return a.cfg.Store.(*fake.Memory) }
 		current.expect("POST", "", bothYAML, "created")
 		etcdOf(stale).Disconnect()
 		current.expect("DELETE", "", routeYAML, "deleted")
@@ -227,7 +227,7 @@ func TestStaleAgentRevivesNoRoute(t *testing.T) {
 }
 
 func TestRejectedFilesChangeNothing(t *testing.T) {
-	store := etcd.NewMemory()
+	store := fake.NewMemory()
 	defer store.Close()
 	o := New(Config{Store: store})
 	for bad, want := range map[string]string{

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"causeway/clustermesh/table/tabletest"
-	"causeway/kvstore/etcd"
+	"causeway/kvstore/fake"
 	"causeway/lb/routing"
 )
 
@@ -22,7 +22,7 @@ spec:
 )
 
 func TestApplyRoutePolicy(t *testing.T) {
-	withStore(t, func(t *testing.T, store *etcd.Memory) {
+	withStore(t, func(t *testing.T, store *fake.Memory) {
 		a := startAgent(t, store, always, tabletest.Shop("west", 2, "10.96.0.1"))
 		rule := func() routing.Rule {
 			t.Helper()

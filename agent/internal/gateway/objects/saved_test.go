@@ -10,12 +10,12 @@ import (
 
 	"causeway/clustermesh/table/tabletest"
 	"causeway/kvstore/durable"
-	"causeway/kvstore/etcd"
+	"causeway/kvstore/fake"
 	"causeway/lb/routing"
 )
 
 func TestApplyAfterATotalLossRemovesNothingUnasked(t *testing.T) {
-	withStore(t, func(t *testing.T, store *etcd.Memory) {
+	withStore(t, func(t *testing.T, store *fake.Memory) {
 		shop := tabletest.Shop("east", 1, "10.96.0.1")
 		other := strings.Replace(routeYAML, "{name: shop}", "{name: other}", 1)
 		a := startAgent(t, store, always, shop)
@@ -51,7 +51,7 @@ func TestLostSecretsMustBeAppliedOrDeleted(t *testing.T) {
 		first    = "{apiVersion: v1, kind: Secret, metadata: {name: first}, data: {key: " + password + "}}"
 		second   = "{apiVersion: v1, kind: Secret, metadata: {name: second}, data: {key: " + password + "}}"
 	)
-	withStore(t, func(t *testing.T, store *etcd.Memory) {
+	withStore(t, func(t *testing.T, store *fake.Memory) {
 		a := startAgent(t, store, always)
 		a.expect("POST", "", first+"\n---\n"+second, "created")
 		a.stop()

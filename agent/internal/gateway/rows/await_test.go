@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"causeway/internal/dev/testenv/bubble"
-	"causeway/kvstore/etcd"
+	"causeway/kvstore/fake"
 )
 
 func TestOnlyANodeThatHasReadTheRowsStartsWithoutEtcd(t *testing.T) {
@@ -16,7 +16,7 @@ func TestOnlyANodeThatHasReadTheRowsStartsWithoutEtcd(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		// starts reports whether Await returns within a minute of an etcd outage.
 		starts := func() bool {
-			store := etcd.NewMemory()
+			store := fake.NewMemory()
 			store.Disconnect()
 			n := start(t, store, file)
 			done := make(chan bool, 1)

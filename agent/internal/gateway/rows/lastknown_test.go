@@ -10,6 +10,7 @@ import (
 	"causeway/clustermesh/table/tabletest"
 	"causeway/internal/dev/testenv/bubble"
 	"causeway/kvstore/etcd"
+	"causeway/kvstore/fake"
 	"causeway/kvstore/journal"
 	"causeway/lb/routing"
 )
@@ -17,7 +18,7 @@ import (
 func TestLastKnownRowsAreRestoredWithoutCertificates(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		path := t.TempDir()
-		etcd := etcd.NewMemory()
+		etcd := fake.NewMemory()
 		log := slog.New(slog.DiscardHandler)
 		// Each run ends with its connection to etcd, like a killed agent.
 		run := func(incarnation uint64, reachable bool) *node {

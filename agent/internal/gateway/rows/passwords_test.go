@@ -9,7 +9,7 @@ import (
 
 	"causeway/clustermesh/table/tabletest"
 	"causeway/internal/dev/testenv/bubble"
-	"causeway/kvstore/etcd"
+	"causeway/kvstore/fake"
 	"causeway/kvstore/journal"
 	"causeway/lb/routing"
 )
@@ -22,7 +22,7 @@ func TestPasswordHashesStayInMemory(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		n := &node{t: t, tables: tabletest.New(t), store: etcd.NewMemory().Client()}
+		n := &node{t: t, tables: tabletest.New(t), store: fake.NewMemory().Client()}
 		n.Rows = New(Config{Tables: n.tables, Store: n.store, Journal: dir.Open("gateway", ""), Log: log})
 		tabletest.Run(t, n.Run)
 		users := routing.Change{Users: &routing.Users{

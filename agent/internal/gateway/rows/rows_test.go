@@ -16,7 +16,7 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/clustermesh/table/tabletest"
 	"causeway/internal/dev/testenv/bubble"
-	"causeway/kvstore/etcd"
+	"causeway/kvstore/fake"
 	"causeway/lb"
 	"causeway/lb/routing"
 )
@@ -44,11 +44,11 @@ type node struct {
 	*Rows
 	t      *testing.T
 	tables *table.Tables
-	store  *etcd.Memory
+	store  *fake.Memory
 	log    strings.Builder
 }
 
-func start(t *testing.T, store *etcd.Memory, file string) *node {
+func start(t *testing.T, store *fake.Memory, file string) *node {
 	n := &node{t: t, tables: tabletest.New(t), store: store}
 	n.Rows = New(Config{Tables: n.tables, Store: store, File: file, Log: slog.New(slog.NewTextHandler(&n.log, nil))})
 	if err := n.Restore(); err != nil {
@@ -93,7 +93,7 @@ func (n *node) expect(when string, complete bool, routes, problem string) {
 
 func TestLostDataDeletesNothing(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		n := start(t, etcd.NewMemory(), "")
+		n := start(t, fake.NewMemory(), "")
 		a := route("a", routing.Parent{})
 		b := route("b", routing.Parent{})
 		n.write(a, b, certificate)
@@ -123,7 +123,7 @@ func TestLostDataDeletesNothing(t *testing.T) {
 
 func TestInvalidRowAffectsOnlyItself(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		n := start(t, etcd.NewMemory(), "")
+		n := start(t, fake.NewMemory(), "")
 		a := route("a", routing.Parent{})
 		n.write(a)
 		n.expect("at first", false, "a", "")
@@ -142,7 +142,7 @@ func TestInvalidRowAffectsOnlyItself(t *testing.T) {
 func TestMeshRoutesSurviveARestartWithoutEtcd(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "rows.json")
 	bubble.Test(t, func(t *testing.T) {
-		n := start(t, etcd.NewMemory(), file)
+		n := start(t, fake.NewMemory(), file)
 		n.write(route("mesh", routing.Parent{
 			Service: routing.ServicePort{Service: lb.Name{Namespace: "web", Name: "shop"}, Port: "80"},
 		}), route("edge", routing.Parent{}), certificate)
@@ -156,7 +156,7 @@ func TestMeshRoutesSurviveARestartWithoutEtcd(t *testing.T) {
 			t.Fatalf("the file has %s, %v", data, err)
 		}
 
-		store := etcd.NewMemory()
+		store := fake.NewMemory()
 		store.Disconnect()
 		n = start(t, store, file)
 		n.expect("without etcd", false, "mesh", "")

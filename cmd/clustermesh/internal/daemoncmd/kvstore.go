@@ -27,11 +27,12 @@ import (
 	"causeway/k8s/etcdkeeper"
 	"causeway/k8s/etcdkeeper/plan"
 	"causeway/kvstore/etcd"
+	"causeway/kvstore/server"
 )
 
 // NewKVStoreCommand returns "clustermesh kvstore", which runs a cluster's etcd.
 func NewKVStoreCommand(e *cli.Env) *cobra.Command {
-	var cfg etcd.ServerConfig
+	var cfg server.Config
 	var certs etcdCerts
 	var members, podsOf, link string
 	cmd := &cobra.Command{
@@ -107,7 +108,7 @@ etcd is down, agents use their last known state.`,
 			}
 			if members != "" {
 				var err error
-				if cfg.Members.Initial, err = etcd.ParseMembers(members); err != nil {
+				if cfg.Members.Initial, err = server.ParseMembers(members); err != nil {
 					return cli.UsageError("--initial-cluster: %v", err)
 				}
 			}
@@ -125,7 +126,7 @@ etcd is down, agents use their last known state.`,
 			}
 			if certs.dir == "" {
 				cfg.Ready = ready
-				return ifaddr.Changed(ctx, etcd.Serve(ctx, cfg))
+				return ifaddr.Changed(ctx, server.Serve(ctx, cfg))
 			}
 			certs.now, certs.log = time.Now, cmd.ErrOrStderr()
 			return ifaddr.Changed(ctx, certs.serve(ctx, cfg, ready))
@@ -164,7 +165,7 @@ etcd is down, agents use their last known state.`,
 
 // listenOnInterface applies --interface. The context ends when the address changes.
 func listenOnInterface(
-	ctx context.Context, name string, cfg *etcd.ServerConfig,
+	ctx context.Context, name string, cfg *server.Config,
 ) (context.Context, context.CancelFunc, error) {
 	if name == "" {
 		return ctx, func() {}, nil
@@ -221,7 +222,7 @@ func resolvePodsOf(of string) (roster func(context.Context) (etcd.Roster, error)
 		if stored.State.Survivor {
 			r.Survivor = plan.PodName(stored.State.Slots[0].Index)
 		}
-		r.Members, err = etcd.ParseMembers(stored.Members)
+		r.Members, err = server.ParseMembers(stored.Members)
 		return r, err
 	}, err
 }

@@ -17,6 +17,7 @@ import (
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/identity/pki"
 	"causeway/kvstore/etcd"
+	"causeway/kvstore/server"
 )
 
 // certsInterval is how often the certificates are checked. It is short because a
@@ -34,7 +35,7 @@ type etcdCerts struct {
 
 // serve runs etcd and certificate renewal until ctx ends or either fails. It
 // calls ready once etcd has its users and the CA.
-func (c *etcdCerts) serve(ctx context.Context, cfg etcd.ServerConfig, ready func(net.Addr)) error {
+func (c *etcdCerts) serve(ctx context.Context, cfg server.Config, ready func(net.Addr)) error {
 	hosts := slices.Clone(c.hosts)
 	for _, address := range []string{cfg.ListenClient, cfg.AdvertiseClient, cfg.Members.Initial[cfg.Name]} {
 		if host, _, err := net.SplitHostPort(address); err == nil {
@@ -63,7 +64,7 @@ func (c *etcdCerts) serve(ctx context.Context, cfg etcd.ServerConfig, ready func
 	ctx, stop := context.WithCancel(ctx)
 	g.Go(func() error {
 		defer stop()
-		return etcd.Serve(ctx, cfg)
+		return server.Serve(ctx, cfg)
 	})
 	g.Go(func() error {
 		select {

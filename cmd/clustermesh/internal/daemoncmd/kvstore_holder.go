@@ -30,6 +30,7 @@ import (
 	"causeway/internal/installopt"
 	"causeway/kvstore"
 	"causeway/kvstore/etcd"
+	"causeway/kvstore/server"
 	"causeway/observe/api"
 )
 
@@ -78,7 +79,7 @@ func (h *holderFlags) add(flags *pflag.FlagSet) {
 		"`URL` of the CA that signs a short-lived workload CA: vault://HOST:PORT/MOUNT?OPTIONS")
 }
 
-func (c *etcdCerts) checkHolder(cfg etcd.ServerConfig) error {
+func (c *etcdCerts) checkHolder(cfg server.Config) error {
 	c.holder.advertise, _, _ = net.SplitHostPort(cfg.AdvertiseClient)
 	host, _, _ := net.SplitHostPort(cmp.Or(withBrackets(c.holder.listen), cfg.ListenClient))
 	everywhere := host == "" || net.ParseIP(host).IsUnspecified()

@@ -19,6 +19,7 @@ import (
 	"causeway/internal/dev/testenv/port"
 	"causeway/kvstore"
 	"causeway/kvstore/etcd"
+	"causeway/kvstore/server"
 )
 
 // testEtcd is an in-process etcd, run by etcdCerts.
@@ -37,7 +38,7 @@ func (s *testEtcd) run(during func()) error {
 	ended := make(chan error, 1)
 	certs := &etcdCerts{dir: filepath.Join(s.dir, "pki"), cluster: "east", now: time.Now, log: &s.log}
 	go func() {
-		ended <- certs.serve(ctx, etcd.ServerConfig{
+		ended <- certs.serve(ctx, server.Config{
 			DataDir: filepath.Join(s.dir, "data"), ListenClient: s.address, UnsafeNoFsync: true, LogLevel: "error",
 		}, func(addr net.Addr) { ready <- addr })
 	}()
@@ -138,7 +139,7 @@ func TestKVStoreInit(t *testing.T) {
 	ready := make(chan net.Addr, 1)
 	ended := make(chan error, 1)
 	go func() {
-		ended <- etcd.Serve(serving, etcd.ServerConfig{
+		ended <- server.Serve(serving, server.Config{
 			DataDir: filepath.Join(s.dir, "data"), ListenClient: s.address, UnsafeNoFsync: true, LogLevel: "error",
 			CAFile: s.file("ca.crt"), CertFile: s.file("server.crt"), KeyFile: s.file("server.key"),
 			Ready: func(addr net.Addr) { ready <- addr },

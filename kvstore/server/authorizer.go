@@ -1,6 +1,6 @@
 //go:build linux
 
-package etcd
+package server
 
 import (
 	"bytes"
@@ -22,6 +22,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"causeway/kvstore"
+	"causeway/kvstore/etcd"
+	"causeway/kvstore/internal/txn"
 )
 
 // authorizeAttempts bounds how often a request is checked while the keys that it
@@ -31,7 +33,7 @@ const authorizeAttempts = 3
 // authorizer enforces a Confinement in the server's gRPC interceptors. The gRPC
 // gateway is off, so there is no other way to the keys.
 type authorizer struct {
-	rules  Confinement
+	rules  etcd.Confinement
 	server atomic.Pointer[etcdserver.EtcdServer]
 }
 
@@ -58,7 +60,7 @@ func (a *authorizer) call(
 	if !ok {
 		return handler(ctx, req)
 	}
-	var writes []Write
+	var writes []etcd.Write
 	var err error
 	switch r := req.(type) {
 	case *pb.RangeRequest, *pb.StatusRequest, *pb.MemberListRequest:
@@ -90,7 +92,7 @@ func (a *authorizer) call(
 // part of the request's conditions, so no other write can come between check
 // and apply.
 func (a *authorizer) serve(
-	ctx context.Context, user string, writes []Write, req any, handler grpc.UnaryHandler,
+	ctx context.Context, user string, writes []etcd.Write, req any, handler grpc.UnaryHandler,
 ) (any, error) {
 	server := a.server.Load()
 	if server == nil {
@@ -156,7 +158,7 @@ func (a *authorizer) stream(
 
 // removed reports whether a confined user no longer exists. Ending the streams of
 // all confined users instead would do so for every node that joins.
-func removed(users auth.AuthStore, rules Confinement, user string) bool {
+func removed(users auth.AuthStore, rules etcd.Confinement, user string) bool {
 	if rules == nil {
 		return false
 	}
@@ -168,7 +170,7 @@ func removed(users auth.AuthStore, rules Confinement, user string) bool {
 }
 
 // writes lists the writes of an op that runs only if all of given are true.
-func (t leaseTag) writes(op *pb.RequestOp, given []*pb.Compare) (all []Write, err error) {
+func (t leaseTag) writes(op *pb.RequestOp, given []*pb.Compare) (all []etcd.Write, err error) {
 	switch r := op.GetRequest().(type) {
 	case *pb.RequestOp_RequestRange:
 		return nil, nil
@@ -180,24 +182,24 @@ func (t leaseTag) writes(op *pb.RequestOp, given []*pb.Compare) (all []Write, er
 		case put.GetLease() != 0 && !t.owns(put.GetLease()):
 			return nil, rpctypes.ErrGRPCLeaseNotFound
 		}
-		w := Write{Key: string(put.GetKey()), Value: put.GetValue(), Leased: put.GetLease() != 0}
-		return []Write{t.conditional(w, given)}, nil
+		w := etcd.Write{Key: string(put.GetKey()), Value: put.GetValue(), Leased: put.GetLease() != 0}
+		return []etcd.Write{t.conditional(w, given)}, nil
 	case *pb.RequestOp_RequestDeleteRange:
 		if len(r.RequestDeleteRange.GetRangeEnd()) > 0 {
 			return nil, errors.New("it may not delete a range of keys")
 		}
-		return []Write{t.conditional(Write{Key: string(r.RequestDeleteRange.GetKey()), Delete: true}, given)}, nil
+		return []etcd.Write{t.conditional(etcd.Write{Key: string(r.RequestDeleteRange.GetKey()), Delete: true}, given)}, nil
 	case *pb.RequestOp_RequestTxn:
-		txn := r.RequestTxn
+		request := r.RequestTxn
 		// etcd checks these limits too, but only after this function has run.
-		if len(given)+len(txn.GetCompare()) > maxTxnOps ||
-			max(len(txn.GetSuccess()), len(txn.GetFailure())) > maxTxnOps {
+		if len(given)+len(request.GetCompare()) > txn.MaxOps ||
+			max(len(request.GetSuccess()), len(request.GetFailure())) > txn.MaxOps {
 			return nil, rpctypes.ErrGRPCTooManyOps
 		}
-		onSuccess := slices.Concat(given, txn.GetCompare())
-		for i, op := range slices.Concat(txn.GetSuccess(), txn.GetFailure()) {
+		onSuccess := slices.Concat(given, request.GetCompare())
+		for i, op := range slices.Concat(request.GetSuccess(), request.GetFailure()) {
 			conditions := given
-			if i < len(txn.GetSuccess()) {
+			if i < len(request.GetSuccess()) {
 				conditions = onSuccess
 			}
 			more, err := t.writes(op, conditions)
@@ -205,10 +207,10 @@ func (t leaseTag) writes(op *pb.RequestOp, given []*pb.Compare) (all []Write, er
 				return nil, err
 			}
 			for _, w := range more {
-				w.Branched = op.GetRequestTxn() != nil || i >= len(txn.GetSuccess())
+				w.Branched = op.GetRequestTxn() != nil || i >= len(request.GetSuccess())
 				all = append(all, w)
 			}
-			if len(all) > 2*maxTxnOps {
+			if len(all) > 2*txn.MaxOps {
 				return nil, rpctypes.ErrGRPCTooManyOps
 			}
 		}
@@ -218,7 +220,7 @@ func (t leaseTag) writes(op *pb.RequestOp, given []*pb.Compare) (all []Write, er
 }
 
 // conditional fills in the state that the comparisons guarantee for a write's key.
-func (t leaseTag) conditional(w Write, given []*pb.Compare) Write {
+func (t leaseTag) conditional(w etcd.Write, given []*pb.Compare) etcd.Write {
 	for _, c := range given {
 		if string(c.GetKey()) == w.Key && len(c.GetRangeEnd()) == 0 && c.GetResult() == pb.Compare_EQUAL {
 			w.IfAbsent = w.IfAbsent || (c.GetTarget() == pb.Compare_CREATE && c.GetCreateRevision() == 0)

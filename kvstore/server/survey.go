@@ -1,6 +1,6 @@
 //go:build linux
 
-package etcd
+package server
 
 import (
 	"context"
@@ -22,12 +22,11 @@ import (
 	"go.etcd.io/etcd/server/v3/etcdserver/api/membership"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
 	"go.uber.org/zap"
+
+	"causeway/kvstore/internal/protocol"
 )
 
 const (
-	// emptyHeader marks the responses of a member that has no data and has not
-	// started etcd. Its value is the member's peer URL.
-	emptyHeader     = "Causeway-Empty-Member"
 	clusterIDHeader = "X-Etcd-Cluster-ID"
 	surveyTimeout   = 5 * time.Second
 	maxMemberList   = 1 << 20 // bytes
@@ -53,7 +52,7 @@ type surveyResult struct {
 }
 
 func newSurvey(ec *embed.Config, elastic bool) (*survey, error) {
-	transport, err := rafthttp.NewRoundTripper(ec.PeerTLSInfo, dialTimeout)
+	transport, err := rafthttp.NewRoundTripper(ec.PeerTLSInfo, protocol.DialTimeout)
 	if err != nil {
 		return nil, fmt.Errorf("kvstore: connect to the other members: %w", err)
 	}
@@ -108,7 +107,7 @@ func (s *survey) members(ctx context.Context, url string) ([]*membership.Member,
 		return nil, err
 	}
 	defer resp.Body.Close()
-	empty := resp.Header.Get(emptyHeader) == url
+	empty := resp.Header.Get(protocol.EmptyHeader) == url
 	if resp.Header.Get(clusterIDHeader) != s.initial.Load().ID().String() && (empty || !s.elastic) {
 		return nil, errors.New("it was started with a different --initial-cluster or --initial-cluster-token")
 	}
@@ -144,7 +143,7 @@ func (s *survey) announceEmpty(ec *embed.Config) (stop func(), err error) {
 		ErrorLog:          log.New(io.Discard, "", 0),
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set(clusterIDHeader, s.initial.Load().ID().String())
-			w.Header().Set(emptyHeader, s.self)
+			w.Header().Set(protocol.EmptyHeader, s.self)
 			w.WriteHeader(http.StatusServiceUnavailable)
 		}),
 	}
@@ -170,7 +169,7 @@ func (v surveyResult) at(url string) *membership.Member {
 func (v surveyResult) String() string {
 	switch {
 	case v.err != nil:
-		return fmt.Sprintf("%s is unavailable (%s)", v.url, plainCause(v.err, surveyTimeout))
+		return fmt.Sprintf("%s is unavailable (%s)", v.url, protocol.PlainCause(v.err, surveyTimeout))
 	case v.unused:
 		return v.url + " is empty"
 	}

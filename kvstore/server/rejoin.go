@@ -1,6 +1,6 @@
 //go:build linux
 
-package etcd
+package server
 
 import (
 	"context"
@@ -13,24 +13,24 @@ import (
 	"time"
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
-	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/server/v3/embed"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/membership"
 	"go.etcd.io/etcd/server/v3/storage/wal"
 	"go.uber.org/zap"
 
 	"causeway/internal/wait"
+	"causeway/kvstore/etcd"
+	"causeway/kvstore/internal/protocol"
 )
 
 const (
 	// rejoinInterval separates two surveys of the other members.
 	rejoinInterval = 500 * time.Millisecond
-	rejoinTimeout  = 10 * time.Second
 	// rejoinLogInterval limits how often a waiting member logs the reason.
 	rejoinLogInterval = 5 * time.Second
 )
 
-func (c *ServerConfig) hasData() bool { return wal.Exist(filepath.Join(c.DataDir, "member", "wal")) }
+func (c *Config) hasData() bool { return wal.Exist(filepath.Join(c.DataDir, "member", "wal")) }
 
 // rejoin blocks until a member without data can start safely, and configures
 // ec for that start. It writes nothing while it waits.
@@ -40,7 +40,7 @@ func (c *ServerConfig) hasData() bool { return wal.Exist(filepath.Join(c.DataDir
 // data, so silence proves nothing. That leaves two safe starts: bootstrap when
 // every other member reports that it is unused too, or join under a new ID that
 // a quorum has committed.
-func (c *ServerConfig) rejoin(ctx context.Context, ec *embed.Config, s *survey, log *zap.Logger) error {
+func (c *Config) rejoin(ctx context.Context, ec *embed.Config, s *survey, log *zap.Logger) error {
 	if _, err := s.members(ctx, s.self); err == nil {
 		return fmt.Errorf("kvstore: %s is empty, and member %s is already running at %s: "+
 			"stop it, or set --data-dir to its directory", c.DataDir, c.Name, s.self)
@@ -93,7 +93,7 @@ func (c *ServerConfig) rejoin(ctx context.Context, ec *embed.Config, s *survey, 
 
 // admission is the state of an empty member between surveys.
 type admission struct {
-	cfg       *ServerConfig
+	cfg       *Config
 	survey    *survey
 	allUnused bool     // in the previous survey
 	added     types.ID // by this process, so it has never been used
@@ -161,7 +161,7 @@ func (a *admission) decide(ctx context.Context, views []surveyResult) (decision,
 	if errors.Is(err, context.DeadlineExceeded) {
 		wait.reason += ": no quorum responds"
 	} else {
-		wait.reason += ": " + plainCause(err, rejoinTimeout)
+		wait.reason += ": " + protocol.PlainCause(err, protocol.RejoinTimeout)
 	}
 	return wait, nil
 }
@@ -204,48 +204,20 @@ func (a *admission) replace(ctx context.Context, running []surveyResult) (types.
 	if err != nil {
 		return 0, err
 	}
-	if err := cfg.complete(); err != nil {
+	if err := cfg.Complete(); err != nil {
 		return 0, err
 	}
-	client, err := newClient(cfg)
+	client, err := etcd.NewClient(cfg)
 	if err != nil {
 		return 0, err
 	}
 	defer client.Close()
-	return replaceOnce(ctx, client, a.survey.self, a.cfg.Roster != nil)
-}
-
-// replaceOnce removes the member at a peer URL and adds a new one. Each request
-// needs a quorum, which this member is not part of.
-func replaceOnce(ctx context.Context, client *clientv3.Client, address string, learner bool) (types.ID, error) {
-	ctx, cancel := context.WithTimeout(ctx, rejoinTimeout)
-	defer cancel()
-	list, err := client.MemberList(ctx)
-	if err != nil {
-		return 0, err
-	}
-	for _, m := range list.Members {
-		if !slices.Contains(m.PeerURLs, address) {
-			continue
-		}
-		if _, err := client.MemberRemove(ctx, m.ID); err != nil {
-			return 0, err
-		}
-	}
-	add := client.MemberAdd
-	if learner {
-		add = client.MemberAddAsLearner
-	}
-	added, err := add(ctx, []string{address})
-	if err != nil {
-		return 0, err
-	}
-	return types.ID(added.Member.ID), nil
+	return etcd.ReplaceMember(ctx, client, a.survey.self, a.cfg.Roster != nil)
 }
 
 // replaced explains why etcd stopped if it was started on the data of a member
 // that has since been replaced. Otherwise it returns nil.
-func (c *ServerConfig) replaced(ctx context.Context, s *survey, id types.ID) error {
+func (c *Config) replaced(ctx context.Context, s *survey, id types.ID) error {
 	if s == nil {
 		return nil
 	}
@@ -264,7 +236,7 @@ func (c *ServerConfig) replaced(ctx context.Context, s *survey, id types.ID) err
 // initialCluster formats the current members for a joining member's
 // --initial-cluster. A member that has never run has no name, and is listed by its
 // ID.
-func (c *ServerConfig) initialCluster(address string, all []*membership.Member) string {
+func (c *Config) initialCluster(address string, all []*membership.Member) string {
 	var list []string
 	for _, m := range all {
 		name := m.Name

@@ -1,4 +1,4 @@
-package etcd
+package quota
 
 import (
 	"encoding/binary"

@@ -1,4 +1,4 @@
-package etcd
+package quota
 
 import (
 	"hash/maphash"
@@ -7,19 +7,20 @@ import (
 
 	"causeway/internal/packed"
 	"causeway/kvstore"
+	"causeway/kvstore/internal/protocol"
 )
 
-// keyTracker tracks the keys that one watch has delivered. It reduces events
+// Tracker tracks the keys that one watch has delivered. It reduces events
 // and listings to the changes that are new to the reader, and enforces the
 // quota: admitted keys stay, and the others are only counted. Values are stored
 // as 64-bit hashes, which detect changes at a fixed size per key.
-type keyTracker struct {
+type Tracker struct {
 	seed  maphash.Seed
 	quota Quota
 	keys  keyVersions
 	bytes int64 // of the keys and values that were delivered
-	// excess counts the keys omitted because of the quota.
-	excess int
+	// Excess counts the keys omitted because of the quota.
+	Excess int
 	// freed is true if quota has been released since the last listing.
 	freed bool
 }
@@ -30,31 +31,26 @@ type version struct {
 	size     int // of key and value, in bytes
 }
 
-func newKeyTracker(quota Quota) *keyTracker {
-	return &keyTracker{seed: maphash.MakeSeed(), quota: quota}
+func NewTracker(quota Quota) *Tracker {
+	return &Tracker{seed: maphash.MakeSeed(), quota: quota}
 }
 
-func (s *keyTracker) version(e kvstore.Entry) version {
+func (s *Tracker) version(e kvstore.Entry) version {
 	return version{revision: e.Revision, hash: maphash.Bytes(s.seed, e.Value), size: len(e.Key) + len(e.Value)}
 }
 
-// allows reports whether the given usage is within the quota.
-func (q Quota) allows(entries int, bytes int64) bool {
-	return (q.Entries <= 0 || entries <= q.Entries) && (q.Bytes <= 0 || bytes <= q.Bytes)
-}
-
-// apply records an event, and returns the event to deliver, if any. It drops events
+// Apply records an event, and returns the event to deliver, if any. It drops events
 // that exceed the quota, and duplicates, which a resumed watch can produce. A key
 // whose new value exceeds the quota is delivered as deleted. created reports whether
 // a put created its key.
-func (s *keyTracker) apply(ev kvstore.Event, created bool) (kvstore.Event, bool) {
+func (s *Tracker) Apply(ev kvstore.Event, created bool) (kvstore.Event, bool) {
 	old, known := s.keys.get(ev.Key)
 	if known && ev.Revision <= old.revision {
 		return kvstore.Event{}, false
 	}
 	if ev.Kind == kvstore.EventDelete {
 		if !known {
-			s.excess = max(0, s.excess-1)
+			s.Excess = max(0, s.Excess-1)
 			return kvstore.Event{}, false
 		}
 		s.drop(ev.Key, old)
@@ -70,12 +66,12 @@ func (s *keyTracker) apply(ev kvstore.Event, created bool) (kvstore.Event, bool)
 		s.bytes += int64(now.size - old.size)
 		s.keys.set(ev.Key, now)
 		if !known && !created {
-			s.excess = max(0, s.excess-1)
+			s.Excess = max(0, s.Excess-1)
 		}
 		return ev, true
 	}
 	if known || created {
-		s.excess++
+		s.Excess++
 	}
 	if !known {
 		return kvstore.Event{}, false
@@ -84,20 +80,20 @@ func (s *keyTracker) apply(ev kvstore.Event, created bool) (kvstore.Event, bool)
 	return kvstore.Event{Kind: kvstore.EventDelete, Key: ev.Key, Revision: ev.Revision}, true
 }
 
-func (s *keyTracker) drop(key string, old version) {
+func (s *Tracker) drop(key string, old version) {
 	s.bytes -= int64(old.size)
 	s.keys.delete(key)
 	s.freed = true
 }
 
-// wantsListing reports whether omitted keys may fit now. Only a listing can
+// WantsListing reports whether omitted keys may fit now. Only a listing can
 // find them.
-func (s *keyTracker) wantsListing() bool { return s.excess > 0 && s.freed }
+func (s *Tracker) WantsListing() bool { return s.Excess > 0 && s.freed }
 
-// listing compares a paged listing with the delivered keys. Those keep their share
+// Listing compares a paged listing with the delivered keys. Those keep their share
 // of the quota as long as they exist, unless etcd was replaced.
-type listing struct {
-	tracker     *keyTracker
+type Listing struct {
+	tracker     *Tracker
 	sameStore   bool
 	listed      packed.Builder[packed.NoTag]
 	listedBytes int64
@@ -114,11 +110,11 @@ type listing struct {
 	excess  int
 }
 
-// list begins a listing. In the same store, a key has changed if its revision has.
+// List begins a listing. In the same store, a key has changed if its revision has.
 // After a wipe or restore, revisions are not comparable, so only values are
 // compared.
-func (s *keyTracker) list(sameStore bool) *listing {
-	l := &listing{tracker: s, sameStore: sameStore}
+func (s *Tracker) List(sameStore bool) *Listing {
+	l := &Listing{tracker: s, sameStore: sameStore}
 	if sameStore {
 		l.entries = s.keys.len()
 		l.bytes = s.bytes
@@ -126,8 +122,8 @@ func (s *keyTracker) list(sameStore bool) *listing {
 	return l
 }
 
-// add takes the next entry, in the order of keys.
-func (l *listing) add(e kvstore.Entry) {
+// Add takes the next entry, in the order of keys.
+func (l *Listing) Add(e kvstore.Entry) {
 	v := l.tracker.version(e)
 	old, known := l.tracker.keys.get(e.Key)
 	if known {
@@ -150,21 +146,21 @@ func (l *listing) add(e kvstore.Entry) {
 	}
 	l.listedBytes += int64(v.size)
 	if !known || old.hash != v.hash || (l.sameStore && old.revision != v.revision) {
-		if len(l.puts) == listPage {
+		if len(l.puts) == protocol.ListPage {
 			l.chunks = append(l.chunks, l.puts)
-			l.puts = make([]kvstore.Event, 0, listPage)
+			l.puts = make([]kvstore.Event, 0, protocol.ListPage)
 		}
 		l.puts = append(l.puts, kvstore.Event{Kind: kvstore.EventPut, Entry: e})
 	}
 }
 
-// enough reports whether all further entries would only be counted.
-func (l *listing) enough() bool { return l.full && l.confirmed == l.tracker.keys.len() }
+// Enough reports whether all further entries would only be counted.
+func (l *Listing) Enough() bool { return l.full && l.confirmed == l.tracker.keys.len() }
 
-// finish completes a listing at revision, whose last rest entries were not added. It
+// Finish completes a listing at revision, whose last rest entries were not added. It
 // returns the difference from the delivered keys: deletions first, then puts, each
 // in key order.
-func (l *listing) finish(revision int64, rest int) []kvstore.Event {
+func (l *Listing) Finish(revision int64, rest int) []kvstore.Event {
 	s := l.tracker
 	var deletes []kvstore.Event
 	now := keyVersions{l.listed.Tree()}
@@ -174,17 +170,17 @@ func (l *listing) finish(revision int64, rest int) []kvstore.Event {
 	// Deleted keys have held their share of the quota until now.
 	s.freed = l.sameStore && len(deletes) > 0
 	s.keys = now
-	s.excess = l.excess + rest
+	s.Excess = l.excess + rest
 	s.bytes = l.listedBytes
 	return slices.Concat(slices.Concat([][]kvstore.Event{deletes}, l.chunks, [][]kvstore.Event{l.puts})...)
 }
 
-// replace applies a complete listing at once.
-func (s *keyTracker) replace(entries []kvstore.Entry, revision int64, sameStore bool) []kvstore.Event {
-	l := s.list(sameStore)
+// Replace applies a complete listing at once.
+func (s *Tracker) Replace(entries []kvstore.Entry, revision int64, sameStore bool) []kvstore.Event {
+	l := s.List(sameStore)
 	byKey := func(a, b kvstore.Entry) int { return strings.Compare(a.Key, b.Key) }
 	for _, e := range slices.SortedFunc(slices.Values(entries), byKey) {
-		l.add(e)
+		l.Add(e)
 	}
-	return l.finish(revision, 0)
+	return l.Finish(revision, 0)
 }

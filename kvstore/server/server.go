@@ -1,6 +1,6 @@
 //go:build linux
 
-package etcd
+package server
 
 import (
 	"cmp"
@@ -25,11 +25,14 @@ import (
 	"go.etcd.io/etcd/server/v3/storage/wal"
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
+
+	"causeway/kvstore/etcd"
+	"causeway/kvstore/internal/protocol"
 )
 
-// ServerConfig configures the embedded etcd server. It runs as one of several
+// Config configures the embedded etcd server. It runs as one of several
 // members, or standalone for test-beds, demos and small clusters.
-type ServerConfig struct {
+type Config struct {
 	// Name is the member's name. The default is "kvstore".
 	Name string
 	// DataDir is the data directory. It is created with mode 0700 if missing.
@@ -49,11 +52,11 @@ type ServerConfig struct {
 	// permission to change the membership. If set, a member that has lost its
 	// data rejoins automatically. Otherwise an operator must remove and re-add
 	// it.
-	Root func(endpoints []string) (Config, error)
+	Root func(endpoints []string) (etcd.Config, error)
 	// Roster, if set, returns the current members, which a controller changes with
-	// [Membership]. A member without data then joins as a learner, and is ready
+	// [etcd.Membership]. A member without data then joins as a learner, and is ready
 	// once it is promoted. It requires Members and Root.
-	Roster func(context.Context) (Roster, error)
+	Roster func(context.Context) (etcd.Roster, error)
 	// ListenHealth is the "host:port" that serves GET /livez, /readyz and
 	// /metrics. It uses unauthenticated HTTP, so it should be a loopback
 	// address. Empty disables it.
@@ -76,9 +79,9 @@ type ServerConfig struct {
 	// is meant for peers' users. If nil, no user is restricted.
 	Limited func(user string) bool
 	// Filter hides keys from the limited users. If nil, only their roles apply.
-	Filter Filter
+	Filter etcd.Filter
 	// Confinement restricts the nodes' users. If nil, only their roles apply.
-	Confinement Confinement
+	Confinement etcd.Confinement
 	// Ready, if not nil, is called once with the listen address when the server
 	// starts serving clients.
 	Ready func(net.Addr)
@@ -103,7 +106,7 @@ const (
 // Serve runs an etcd server until ctx is done, then shuts it down gracefully
 // and returns nil. If the server cannot start or fails later, the error
 // describes the cause.
-func Serve(ctx context.Context, cfg ServerConfig) error {
+func Serve(ctx context.Context, cfg Config) error {
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
 	err := serve(ctx, cfg, stop)
@@ -113,7 +116,7 @@ func Serve(ctx context.Context, cfg ServerConfig) error {
 	return err
 }
 
-func serve(ctx context.Context, cfg ServerConfig, stop func(error)) error {
+func serve(ctx context.Context, cfg Config, stop func(error)) error {
 	if err := cfg.complete(); err != nil {
 		return err
 	}
@@ -202,7 +205,7 @@ func serve(ctx context.Context, cfg ServerConfig, stop func(error)) error {
 }
 
 // complete fills in defaults and validates the configuration.
-func (c *ServerConfig) complete() error {
+func (c *Config) complete() error {
 	if c.Name == "" {
 		c.Name = "kvstore"
 	}
@@ -241,8 +244,8 @@ func (c *ServerConfig) complete() error {
 		}
 	}
 	// A client needs the same files, so validate them as a client would.
-	client := Config{Endpoints: []string{c.ListenClient}, CAFile: c.CAFile, CertFile: c.CertFile, KeyFile: c.KeyFile}
-	return client.complete()
+	client := etcd.Config{Endpoints: []string{c.ListenClient}, CAFile: c.CAFile, CertFile: c.CertFile, KeyFile: c.KeyFile}
+	return client.Complete()
 }
 
 // lockDataDir fails if another process uses the directory. etcd itself would block
@@ -266,7 +269,7 @@ func lockDataDir(dir string) (unlock func(), err error) {
 
 // startServer starts etcd. others is nil for a single member.
 func startServer(
-	ctx context.Context, cfg ServerConfig, others *survey, streams *streams, logger *zap.Logger,
+	ctx context.Context, cfg Config, others *survey, streams *streams, logger *zap.Logger,
 ) (*embed.Etcd, error) {
 	for attempt := 1; ; attempt++ {
 		ec, err := cfg.embed(logger)
@@ -293,7 +296,7 @@ func startServer(
 	}
 }
 
-func startEtcd(cfg ServerConfig, ec *embed.Config, streams *streams) (*embed.Etcd, error) {
+func startEtcd(cfg Config, ec *embed.Config, streams *streams) (*embed.Etcd, error) {
 	limits := newLimits(cfg.Limited)
 	confined := &authorizer{rules: cfg.Confinement}
 	filtered := &readFilter{filter: cfg.Filter, limits: limits, server: &confined.server}
@@ -302,7 +305,7 @@ func startEtcd(cfg ServerConfig, ec *embed.Config, streams *streams) (*embed.Etc
 			limits.call, newListGate(limits).call, filtered.call, confined.call, streams.call, disk(cfg.DataDir).call,
 		),
 		grpc.ChainStreamInterceptor(limits.stream, streams.stream, confined.stream, filtered.stream),
-		grpc.StaticStreamWindowSize(flowWindow), grpc.StaticConnWindowSize(flowWindow),
+		grpc.StaticStreamWindowSize(protocol.FlowWindow), grpc.StaticConnWindowSize(protocol.FlowWindow),
 	}
 	server, err := embed.StartEtcd(ec)
 	if err != nil {
@@ -330,7 +333,7 @@ func usersWith(store auth.AuthStore, role string) (users []string) {
 }
 
 // embed translates to etcd's configuration.
-func (c *ServerConfig) embed(logger *zap.Logger) (*embed.Config, error) {
+func (c *Config) embed(logger *zap.Logger) (*embed.Config, error) {
 	ec := embed.NewConfig()
 	ec.Name = c.Name
 	ec.Dir = c.DataDir
@@ -346,7 +349,7 @@ func (c *ServerConfig) embed(logger *zap.Logger) (*embed.Config, error) {
 	ec.TlsMinVersion = "TLS1.3"
 	ec.EnableGRPCGateway = false
 	ec.GRPCKeepAliveMinTime = time.Second
-	ec.MaxConcurrentStreams = maxCalls
+	ec.MaxConcurrentStreams = protocol.MaxCalls
 
 	// A single member needs no peer listener, and its advertised peer URL is
 	// never used.
@@ -376,7 +379,7 @@ func (c *ServerConfig) embed(logger *zap.Logger) (*embed.Config, error) {
 }
 
 // explain adds a remedy to an error from etcd.
-func (c *ServerConfig) explain(err error) error {
+func (c *Config) explain(err error) error {
 	switch {
 	case err == nil:
 		return errors.New("kvstore: etcd stopped serving: see its log for the reason")

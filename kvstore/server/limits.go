@@ -1,6 +1,6 @@
 //go:build linux
 
-package etcd
+package server
 
 import (
 	"context"
@@ -12,19 +12,8 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
-)
 
-const (
-	// maxCalls limits the concurrent requests and streams of any connection.
-	maxCalls = 512
-	// limitedCalls is that limit for a limited user, and limitedWatches the number
-	// of watches that it may create on one stream. An agent needs one stream with a
-	// watch or two, and a few requests.
-	limitedCalls   = 32
-	limitedWatches = 64
-	// limitedKey is the longest key that a limited user may request, in bytes.
-	// Causeway's keys are at most 700.
-	limitedKey = 2048
+	"causeway/kvstore/internal/protocol"
 )
 
 // limits restricts read-only users to Range and Watch. Other calls, such as lease
@@ -69,7 +58,7 @@ func (l *limits) call(
 	if info.FullMethod != pb.KV_Range_FullMethodName {
 		return nil, methodDenied(c.user, info.FullMethod)
 	}
-	if r, ok := req.(*pb.RangeRequest); !ok || len(r.GetKey()) > limitedKey || len(r.GetRangeEnd()) > limitedKey {
+	if r, ok := req.(*pb.RangeRequest); !ok || len(r.GetKey()) > protocol.LimitedKey || len(r.GetRangeEnd()) > protocol.LimitedKey {
 		return nil, keyTooLong()
 	}
 	if err := l.enter(c); err != nil {
@@ -102,9 +91,9 @@ func (l *limits) isLimited(user string) bool { return l.limited != nil && l.limi
 func (l *limits) enter(c caller) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.calls[c.connection] >= limitedCalls {
+	if l.calls[c.connection] >= protocol.LimitedCalls {
 		return status.Errorf(codes.ResourceExhausted, "user %q is limited to %d concurrent requests per connection: "+
-			"wait for some to finish", c.user, limitedCalls)
+			"wait for some to finish", c.user, protocol.LimitedCalls)
 	}
 	l.calls[c.connection]++
 	return nil
@@ -139,13 +128,13 @@ func (s *limitedStream) RecvMsg(m any) error {
 	if create == nil {
 		return nil
 	}
-	if len(create.GetKey()) > limitedKey || len(create.GetRangeEnd()) > limitedKey {
+	if len(create.GetKey()) > protocol.LimitedKey || len(create.GetRangeEnd()) > protocol.LimitedKey {
 		return keyTooLong()
 	}
 	s.watches++
-	if s.watches > limitedWatches {
+	if s.watches > protocol.LimitedWatches {
 		return status.Errorf(codes.ResourceExhausted, "this user is limited to %d watches per stream: "+
-			"open another stream", limitedWatches)
+			"open another stream", protocol.LimitedWatches)
 	}
 	return nil
 }
@@ -156,5 +145,5 @@ func methodDenied(user, method string) error {
 }
 
 func keyTooLong() error {
-	return status.Errorf(codes.InvalidArgument, "the key exceeds %d bytes, the limit for this user", limitedKey)
+	return status.Errorf(codes.InvalidArgument, "the key exceeds %d bytes, the limit for this user", protocol.LimitedKey)
 }

@@ -1,6 +1,6 @@
 //go:build linux
 
-package etcd
+package server
 
 import (
 	"bytes"
@@ -25,6 +25,8 @@ import (
 
 	"causeway/internal/wait"
 	"causeway/kvstore"
+	"causeway/kvstore/etcd"
+	"causeway/kvstore/internal/protocol"
 )
 
 // fragmentBytes is the size at which a filtered response is split, if the client
@@ -77,7 +79,7 @@ func asRoot(ctx context.Context) context.Context {
 	if p, ok := peer.FromContext(ctx); ok {
 		root = *p
 	}
-	chain := []*x509.Certificate{{Subject: pkix.Name{CommonName: rootUser}}}
+	chain := []*x509.Certificate{{Subject: pkix.Name{CommonName: protocol.RootUser}}}
 	root.AuthInfo = credentials.TLSInfo{State: tls.ConnectionState{VerifiedChains: [][]*x509.Certificate{chain}}}
 	return peer.NewContext(ctx, &root)
 }
@@ -223,7 +225,7 @@ func (s *filteredStream) SendMsg(m any) error {
 		}
 		events = append(events, shown...)
 	}
-	events = slices.DeleteFunc(events, func(ev *mvccpb.Event) bool { return filteredOut(ev, w.filters) })
+	events = slices.DeleteFunc(events, func(ev *mvccpb.Event) bool { return etcd.FilteredOut(ev, w.filters) })
 	return s.sendEvents(resp, events, w.fragment)
 }
 
@@ -303,7 +305,7 @@ func (s *filteredStream) sendEvents(from *pb.WatchResponse, events []*mvccpb.Eve
 		n := 0
 		size := 0
 		for ; n < len(events) && (!fragment || size < fragmentBytes); n++ {
-			size += eventSize(events[n]) + len(events[n].PrevKv.GetValue())
+			size += etcd.EventSize(events[n]) + len(events[n].PrevKv.GetValue())
 		}
 		err := s.ServerStream.SendMsg(&pb.WatchResponse{
 			Header: from.Header, WatchId: from.WatchId, Events: events[:n], Fragment: n < len(events),

@@ -1,6 +1,6 @@
 //go:build linux
 
-package etcd
+package server
 
 import (
 	"bytes"
@@ -16,6 +16,8 @@ import (
 	"google.golang.org/grpc"
 
 	"causeway/kvstore"
+	"causeway/kvstore/etcd"
+	"causeway/kvstore/internal/protocol"
 )
 
 // serveRange responds as etcd would if it had only the visible entries. Limits,
@@ -27,7 +29,7 @@ func (r *filteredReader) serveRange(ctx context.Context, req *pb.RangeRequest, h
 	before, err := r.selectionAt(ctx, r.kv.Rev())
 	switch {
 	case r.indirect:
-		upstream.Key = []byte(FilteredPrefix)
+		upstream.Key = []byte(etcd.FilteredPrefix)
 	case err == nil && before.Admit == nil:
 		upstream = req
 	}
@@ -114,7 +116,7 @@ func (r *filteredReader) scan(
 				return nil
 			}
 		}
-		if len(kvs) < listPage {
+		if len(kvs) < protocol.ListPage {
 			return nil
 		}
 		from = slices.Concat(kvs[len(kvs)-1].Key, []byte{0})

@@ -1,6 +1,6 @@
 //go:build linux
 
-package etcd
+package server
 
 import (
 	"context"
@@ -15,6 +15,8 @@ import (
 	"go.etcd.io/etcd/server/v3/etcdserver"
 	"go.etcd.io/etcd/server/v3/storage/mvcc"
 	"go.uber.org/zap"
+
+	"causeway/kvstore/internal/protocol"
 )
 
 const (
@@ -87,7 +89,7 @@ func (m *maintenance) reclaim(ctx context.Context, full bool) error {
 	if !full {
 		m.reclaimed = 0
 		db := m.server.Backend()
-		if db.Size() > m.ofQuota(nearlyFullPercent) && db.Size()-db.SizeInUse() > m.ofQuota(10) {
+		if db.Size() > m.ofQuota(protocol.NearlyFullPercent) && db.Size()-db.SizeInUse() > m.ofQuota(10) {
 			return m.defragment()
 		}
 		return nil

@@ -1,4 +1,4 @@
-package etcd
+package fake
 
 import (
 	"context"
@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"causeway/kvstore"
+	"causeway/kvstore/quota"
 )
 
 // Watch implements Store.
@@ -23,7 +24,7 @@ func (m *Memory) Watch(ctx context.Context, prefix string) <-chan kvstore.Batch 
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
 		defer context.AfterFunc(m.ctx, cancel)()
-		w := &memoryWatch{Memory: m, prefix: prefix, keys: newKeyTracker(m.quota), generation: -1}
+		w := &memoryWatch{Memory: m, prefix: prefix, keys: quota.NewTracker(m.quota), generation: -1}
 		defer w.forget()
 		w.run(ctx, out)
 	})
@@ -33,7 +34,7 @@ func (m *Memory) Watch(ctx context.Context, prefix string) <-chan kvstore.Batch 
 type memoryWatch struct {
 	*Memory
 	prefix     string
-	keys       *keyTracker
+	keys       *quota.Tracker
 	generation int // of the store that was listed, -1 before
 	revision   int64
 }
@@ -75,13 +76,13 @@ func (w *memoryWatch) next() (b kvstore.Batch, ready bool, changed <-chan struct
 		if !strings.HasPrefix(ev.Key, w.prefix) {
 			continue
 		}
-		if ev, needed := w.keys.apply(ev.Event, ev.created); needed {
+		if ev, needed := w.keys.Apply(ev.Event, ev.created); needed {
 			ev.Value = slices.Clone(ev.Value)
 			b.Events = append(b.Events, ev)
 		}
 	}
-	w.excess[w] = w.keys.excess
-	if len(b.Events) == 0 && w.keys.wantsListing() {
+	w.excess[w] = w.keys.Excess
+	if len(b.Events) == 0 && w.keys.WantsListing() {
 		b = w.list()
 	}
 	return b, len(b.Events) > 0, s.changed
@@ -92,8 +93,8 @@ func (w *memoryWatch) list() kvstore.Batch {
 	sameStore := w.generation == -1 || w.generation == s.generation
 	w.generation = s.generation
 	w.revision = s.revision
-	b := kvstore.Batch{Events: w.keys.replace(s.list(w.prefix), s.revision, sameStore), Listed: true, Revision: s.revision}
-	w.excess[w] = w.keys.excess
+	b := kvstore.Batch{Events: w.keys.Replace(s.list(w.prefix), s.revision, sameStore), Listed: true, Revision: s.revision}
+	w.excess[w] = w.keys.Excess
 	return b
 }
 

@@ -1,4 +1,6 @@
-package etcd
+// Package fake is a store in memory, with faults that tests can inject. It passes the
+// same contract test as package etcd, which runs that test for both.
+package fake
 
 import (
 	"context"
@@ -11,6 +13,8 @@ import (
 	"time"
 
 	"causeway/kvstore"
+	"causeway/kvstore/internal/txn"
+	"causeway/kvstore/quota"
 )
 
 // Memory is an in-memory Store for tests. It passes the same contract test as
@@ -32,8 +36,8 @@ type Memory struct {
 	generation   int // of the store, as this client last knew it
 	lease        int64
 	holds        map[int64]chan struct{} // the Lost channels of held keys, by lease
-	owned        map[string]ownedKey
-	quota        Quota
+	owned        map[string]txn.OwnedKey
+	quota        quota.Quota
 	excess       map[*memoryWatch]int // keys omitted because of the quota
 }
 
@@ -56,7 +60,7 @@ func (m *Memory) Client() *Memory {
 }
 
 // SetQuota sets the quota for this client's future watches. See Config.Quota.
-func (m *Memory) SetQuota(q Quota) {
+func (m *Memory) SetQuota(q quota.Quota) {
 	m.store.mu.Lock()
 	defer m.store.mu.Unlock()
 	m.quota = q
@@ -161,12 +165,12 @@ func (m *Memory) List(ctx context.Context, prefix string) ([]kvstore.Entry, erro
 
 // Put implements Store.
 func (m *Memory) Put(ctx context.Context, key string, value []byte, opts ...kvstore.PutOption) error {
-	return m.write(ctx, "put", key, nil, []kvstore.Op{putOp(key, value, opts)})
+	return m.write(ctx, "put", key, nil, []kvstore.Op{txn.PutOp(key, value, opts)})
 }
 
 // Create implements Store.
 func (m *Memory) Create(ctx context.Context, key string, value []byte, opts ...kvstore.PutOption) error {
-	return m.write(ctx, "create", key, []kvstore.Condition{{Key: key}}, []kvstore.Op{putOp(key, value, opts)})
+	return m.write(ctx, "create", key, []kvstore.Condition{{Key: key}}, []kvstore.Op{txn.PutOp(key, value, opts)})
 }
 
 // CompareAndSwap implements Store.
@@ -174,7 +178,7 @@ func (m *Memory) CompareAndSwap(
 	ctx context.Context, key string, revision int64, value []byte, opts ...kvstore.PutOption,
 ) error {
 	conds := []kvstore.Condition{{Key: key, Revision: revision}}
-	return m.write(ctx, "compare and swap", key, conds, []kvstore.Op{putOp(key, value, opts)})
+	return m.write(ctx, "compare and swap", key, conds, []kvstore.Op{txn.PutOp(key, value, opts)})
 }
 
 // Delete implements Store.
@@ -184,7 +188,7 @@ func (m *Memory) Delete(ctx context.Context, key string) error {
 
 // Txn implements Store.
 func (m *Memory) Txn(ctx context.Context, conds []kvstore.Condition, ops []kvstore.Op) error {
-	return m.write(ctx, "transaction on", txnName(conds, ops), conds, ops)
+	return m.write(ctx, "transaction on", txn.Name(conds, ops), conds, ops)
 }
 
 // Status implements Store.
@@ -254,7 +258,7 @@ func (m *Memory) usable(ctx context.Context) error {
 func (m *Memory) write(ctx context.Context, action, key string, conds []kvstore.Condition, ops []kvstore.Op) error {
 	m.store.mu.Lock()
 	defer m.store.mu.Unlock()
-	if err := checkTxn(conds, ops); err != nil {
+	if err := txn.Check(conds, ops); err != nil {
 		return fmt.Errorf("kvstore: %s %q: %w", action, key, err)
 	}
 	if err := m.usable(ctx); err != nil {
@@ -265,7 +269,7 @@ func (m *Memory) write(ctx context.Context, action, key string, conds []kvstore.
 			return m.requestError(action, key, kvstore.ErrConflict)
 		}
 	}
-	if anyLeased(ops) {
+	if txn.AnyLeased(ops) {
 		m.ensureLease()
 	}
 	revision := m.store.revision + 1
@@ -280,7 +284,7 @@ func (m *Memory) do(op kvstore.Op, conds []kvstore.Condition, revision int64) {
 	lease := int64(0)
 	if op.Kind == kvstore.OpPut && op.Leased {
 		lease = m.lease
-		m.owned[op.Key] = ownedKey{value: slices.Clone(op.Value), claimed: claims(conds, op.Key)}
+		m.owned[op.Key] = txn.OwnedKey{Value: slices.Clone(op.Value), Claimed: txn.Claims(conds, op.Key)}
 	} else {
 		delete(m.owned, op.Key)
 	}
@@ -293,7 +297,7 @@ func (m *Memory) do(op kvstore.Op, conds []kvstore.Condition, revision int64) {
 
 // Hold implements Store. ExpireLeases deletes the key.
 func (m *Memory) Hold(ctx context.Context, key string, value []byte, ttl time.Duration) (*kvstore.Held, error) {
-	if err := checkHold(ttl); err != nil {
+	if err := txn.CheckHold(ttl); err != nil {
 		return nil, fmt.Errorf("kvstore: hold %q: %w", key, err)
 	}
 	s := m.store
@@ -360,10 +364,10 @@ func (m *Memory) recover() {
 		own := m.owned[key]
 		now, exists := s.keys[key]
 		switch {
-		case exists && own.claimed && now.lease != m.lease && string(now.value) != string(own.value):
+		case exists && own.Claimed && now.lease != m.lease && string(now.value) != string(own.Value):
 			delete(m.owned, key)
-		case !exists || now.lease != m.lease || string(now.value) != string(own.value):
-			s.put(key, own.value, m.lease, s.revision+1)
+		case !exists || now.lease != m.lease || string(now.value) != string(own.Value):
+			s.put(key, own.Value, m.lease, s.revision+1)
 		}
 	}
 }
@@ -404,7 +408,7 @@ func (k memoryKey) entry(key string) kvstore.Entry {
 
 func (s *memoryStore) client() *Memory {
 	m := &Memory{
-		store: s, owned: make(map[string]ownedKey), excess: make(map[*memoryWatch]int),
+		store: s, owned: make(map[string]txn.OwnedKey), excess: make(map[*memoryWatch]int),
 		holds: make(map[int64]chan struct{}), generation: s.generation, lastContact: time.Now(),
 	}
 	m.ctx, m.cancel = context.WithCancel(context.Background())

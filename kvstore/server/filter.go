@@ -1,6 +1,6 @@
 //go:build linux
 
-package etcd
+package server
 
 import (
 	"bytes"
@@ -21,16 +21,18 @@ import (
 	"google.golang.org/grpc/status"
 
 	"causeway/kvstore"
+	"causeway/kvstore/etcd"
+	"causeway/kvstore/internal/protocol"
 )
 
-// readFilter applies a [Filter] in the server's gRPC interceptors. It covers Range
+// readFilter applies a [etcd.Filter] in the server's gRPC interceptors. It covers Range
 // and Watch, because limits rejects every other call of a limited user.
 //
 // A user's selection is derived from the keys at a revision, so all members agree
 // on it. Revisions at which it was different count as compacted: they cannot be
 // read, and a client that depends on one lists again.
 type readFilter struct {
-	filter Filter
+	filter etcd.Filter
 	limits *limits
 	server *atomic.Pointer[etcdserver.EtcdServer]
 }
@@ -55,7 +57,7 @@ func (f *readFilter) readerOf(ctx context.Context) (*filteredReader, error) {
 	users := server.AuthStore()
 	return &filteredReader{
 		filter: f.filter, kv: server.Watchable(), user: user, inputs: f.filter.Inputs(user),
-		indirect: !mayRead(users, user, kvstore.Prefix) && mayRead(users, user, FilteredPrefix),
+		indirect: !mayRead(users, user, kvstore.Prefix) && mayRead(users, user, etcd.FilteredPrefix),
 		noRoles:  !users.IsAuthEnabled(),
 	}, nil
 }
@@ -76,7 +78,7 @@ func (f *readFilter) call(
 	switch req := req.(type) {
 	case *pb.StatusRequest:
 		if f.filter != nil {
-			_ = grpc.SetHeader(ctx, metadata.Pairs(filterHeader, "1")) // fails if the client is gone
+			_ = grpc.SetHeader(ctx, metadata.Pairs(protocol.FilterHeader, "1")) // fails if the client is gone
 		}
 	case *pb.RangeRequest:
 		r, err := f.readerOf(ctx)
@@ -92,7 +94,7 @@ func (f *readFilter) call(
 
 // filteredReader reads the keys for one request or stream of a limited user.
 type filteredReader struct {
-	filter Filter
+	filter etcd.Filter
 	kv     mvcc.WatchableKV
 	user   string
 	inputs []string
@@ -106,7 +108,7 @@ type filteredReader struct {
 
 // compiled is a selection with the revisions of its inputs, 0 for a missing one.
 type compiled struct {
-	Selection
+	etcd.Selection
 	revisions []int64
 }
 
@@ -148,9 +150,9 @@ func (r *filteredReader) get(ctx context.Context, key []byte, revision int64) (*
 	return kvs[0], nil
 }
 
-// read returns up to listPage keys, unfiltered.
+// read returns up to protocol.ListPage keys, unfiltered.
 func (r *filteredReader) read(ctx context.Context, key, end []byte, revision int64) ([]*mvccpb.KeyValue, error) {
-	result, err := r.readRange(ctx, key, end, mvcc.RangeOptions{Rev: revision, Limit: listPage})
+	result, err := r.readRange(ctx, key, end, mvcc.RangeOptions{Rev: revision, Limit: protocol.ListPage})
 	if err != nil {
 		return nil, err
 	}
@@ -176,12 +178,12 @@ func (r *filteredReader) readRange(
 }
 
 // mayHide reports whether Admit decides about a key.
-func (s *Selection) mayHide(key []byte) bool {
+func (s *compiled) mayHide(key []byte) bool {
 	return s.Admit != nil && bytes.HasPrefix(key, []byte(s.Within))
 }
 
 // show returns an entry as the user sees it, or nil if it is hidden or nil.
-func (s *Selection) show(pair *mvccpb.KeyValue) *mvccpb.KeyValue {
+func (s *compiled) show(pair *mvccpb.KeyValue) *mvccpb.KeyValue {
 	if pair == nil || !bytes.HasPrefix(pair.Key, []byte(kvstore.Prefix)) {
 		return nil
 	}
@@ -201,5 +203,5 @@ func (s *Selection) show(pair *mvccpb.KeyValue) *mvccpb.KeyValue {
 
 // withinPrefix reports whether a request's range has only keys under Prefix.
 func withinPrefix(key, end []byte) bool {
-	return bytes.HasPrefix(key, []byte(kvstore.Prefix)) && string(end) != "\x00" && string(end) <= prefixEnd
+	return bytes.HasPrefix(key, []byte(kvstore.Prefix)) && string(end) != "\x00" && string(end) <= protocol.PrefixEnd
 }

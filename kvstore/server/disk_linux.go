@@ -1,4 +1,4 @@
-package etcd
+package server
 
 import (
 	"context"
@@ -7,6 +7,8 @@ import (
 	"golang.org/x/sys/unix"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
+
+	"causeway/kvstore/internal/protocol"
 )
 
 // minFreeDisk is the free space below which a member warns, in bytes: two WAL
@@ -16,12 +18,12 @@ const minFreeDisk = 128 << 20
 // disk is a member's data directory.
 type disk string
 
-// call adds diskHeader to the response if disk space is low.
+// call adds protocol.DiskHeader to the response if disk space is low.
 func (d disk) call(ctx context.Context, req any, _ *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
 	var at unix.Statfs_t
 	if err := unix.Statfs(string(d), &at); err == nil {
 		if left := at.Bavail * uint64(at.Bsize); left < minFreeDisk {
-			_ = grpc.SetHeader(ctx, metadata.Pairs(diskHeader, strconv.FormatUint(left, 10))) // best effort
+			_ = grpc.SetHeader(ctx, metadata.Pairs(protocol.DiskHeader, strconv.FormatUint(left, 10))) // best effort
 		}
 	}
 	return handler(ctx, req)
