@@ -96,10 +96,10 @@ tasks:
       nftables, curl, haproxy and wireguard-tools.
 
       One kernel, package and test:
-        go tool task test:kernels KERNELS=linux-image-amd64 PACKAGES=./tunnel RUN=TestPeers
+        go tool task test:kernels KERNELS=linux-image-amd64 PACKAGES=./tunnel/wireguard RUN=TestPeers
     vars:
       KERNELS: '{{.KERNELS | default "linux-image-cloud-amd64 linux-image-6.12-cloud-amd64"}}'
-      PACKAGES: '{{.PACKAGES | default "./datapath ./tunnel ./tunnel/transit/relay ./internal/companion ./testbed/e2e"}}'
+      PACKAGES: '{{.PACKAGES | default "./datapath ./tunnel/host ./tunnel/underlay ./tunnel/vxlan ./tunnel/wireguard ./tunnel/transit/relay ./internal/companion ./testbed/e2e"}}'
       RUN: '{{.RUN | default "."}}'
     env:
       WORK:
@@ -679,7 +679,7 @@ tasks:
       Adds 10,000 peers one by one. None responds, so all handshakes are retried continuously.
       Prints the time to add and to change a peer, the agent's restart time, the memory per peer of
       the agent and of user-space WireGuard, and their steady-state CPU use.
-    cmd: go test -run '^$' -bench 'Peers' -benchtime 1x ./tunnel {{.CLI_ARGS}}
+    cmd: go test -run '^$' -bench 'Peers' -benchtime 1x ./tunnel/wireguard {{.CLI_ARGS}}
 
   bench:failover:
     desc: "Failover latency over 50 node kills (root)"

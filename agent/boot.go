@@ -19,6 +19,7 @@ import (
 	"causeway/internal/version"
 	"causeway/internal/wait"
 	"causeway/k8s"
+	"causeway/k8s/boot"
 	"causeway/observe/api"
 	"causeway/tunnel/host"
 )
@@ -44,7 +45,7 @@ type bootPart struct {
 	cilium   *ciliumPart
 
 	// cluster is nil without Kubernetes, and gate outside chained mode too.
-	cluster *k8s.Boot
+	cluster *boot.Boot
 	gate    *gate.Gate
 	// finish stops the gate's server, and returns when it has.
 	finish  func()
@@ -224,15 +225,15 @@ func (c *Config) waitsFor() func() string {
 	}
 }
 
-func (c *Config) bootClient() (*k8s.Boot, error) {
+func (c *Config) bootClient() (*boot.Boot, error) {
 	k := c.Kubernetes
-	return k8s.NewBoot(k8s.Config{
+	return boot.New(k8s.Config{
 		Kubeconfig: k.Kubeconfig, Context: k.Context, InCluster: k.InCluster, Node: c.nodeObject(),
 		Cluster: c.Cluster.Name, Version: version.Current(),
 	})
 }
 
-func (c *Config) newGate(cluster *k8s.Boot, log *slog.Logger) *gate.Gate {
+func (c *Config) newGate(cluster *boot.Boot, log *slog.Logger) *gate.Gate {
 	byAddress := c.Cluster.RouteByAddress
 	pins := c.BPFFS
 	return gate.New(gate.Config{

@@ -13,7 +13,7 @@ import (
 	"causeway/identity"
 	"causeway/identity/nodeapi"
 	"causeway/internal/wait"
-	"causeway/k8s"
+	"causeway/k8s/watch"
 	"causeway/observe/api"
 )
 
@@ -116,12 +116,12 @@ func (p *exportPart) lead(ctx context.Context) {
 	tasks.Go(func() error { return p.policies.enforcer.Lead(ctx) })
 	tasks.Go(func() error { p.boot.recordShared(ctx, p.policies.enforcer.Shared); return nil })
 	tasks.Go(func() error { return p.departed.removeDeleted(ctx) })
-	mirror := k8s.MirrorConfig{
+	mirror := watch.MirrorConfig{
 		View: p.services.balancer.View, Settled: p.store.channels.Settled, Report: p.exporter.SetLeaderProblems,
 		Unconfirmed: func() bool { return !p.store.etcd.Status().Connected },
 	}
 	if p.credentials.nodeAPI != nil {
-		controller := &nodeapi.Exchange{Client: p.credentials.nodeAPI, Service: k8s.MirrorService}
+		controller := &nodeapi.Exchange{Client: p.credentials.nodeAPI, Service: watch.MirrorService}
 		defer controller.Close()
 		mirror.Controller = controller.Do
 	}

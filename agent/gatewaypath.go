@@ -12,7 +12,7 @@ import (
 	"causeway/clustermesh/gossip"
 	"causeway/clustermesh/table"
 	"causeway/internal/l4"
-	"causeway/k8s"
+	"causeway/k8s/watch"
 	"causeway/lb/routing/served"
 	"causeway/observe/api"
 	"causeway/tunnel/host"
@@ -112,7 +112,7 @@ func (p *gatewayPathPart) hostPorts() (ports []uint16) {
 	return ports
 }
 
-func (p *gatewayPathPart) setNode(n k8s.OwnNode) {
+func (p *gatewayPathPart) setNode(n watch.OwnNode) {
 	p.setMark(&p.excluded, excludedFile, n.Excluded)
 	p.setMark(&p.cordoned, cordonedFile, n.Cordoned)
 }

@@ -15,7 +15,7 @@ import (
 	"causeway/agent/internal/statefile"
 	"causeway/clustermesh/table"
 	"causeway/internal/cilium"
-	"causeway/k8s"
+	"causeway/k8s/watch"
 	"causeway/observe/api"
 )
 
@@ -57,7 +57,7 @@ func (p *handoverPart) Start(_ context.Context, r *runner) error {
 	p.sawMesh.Store(err == nil)
 	p.changed, r.api.Handover = make(chan struct{}), p
 	r.Report(api.ProblemPodNetwork, p.problems)
-	r.Go(func(ctx context.Context) error { return k8s.FollowHandover(ctx, p.kubernetes.source, p.set) })
+	r.Go(func(ctx context.Context) error { return watch.FollowHandover(ctx, p.kubernetes.source, p.set) })
 	return p.apply(state)
 }
 

@@ -13,7 +13,8 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/identity"
 	"causeway/internal/wait"
-	"causeway/k8s"
+	"causeway/k8s/servicerow"
+	"causeway/k8s/watch"
 	"causeway/lb"
 	"causeway/observe/api"
 )
@@ -75,17 +76,17 @@ func proxiedPorts(proxies *proxy.View) func() map[lb.PortKey]*api.Serving {
 
 // announce records a Service's event as a Kubernetes Event.
 func (p *historyPart) announce(e api.Event) {
-	kind := k8s.EventNormal
-	reason := k8s.ReasonMoved
+	kind := watch.EventNormal
+	reason := servicerow.ReasonMoved
 	switch e.Kind {
 	case api.EventFailover:
-		kind = k8s.EventWarning
-		reason = k8s.ReasonFailedOver
+		kind = watch.EventWarning
+		reason = servicerow.ReasonFailedOver
 	case api.EventFlapping:
-		kind = k8s.EventWarning
-		reason = k8s.ReasonFlapping
+		kind = watch.EventWarning
+		reason = servicerow.ReasonFlapping
 	case api.EventRecovered:
-		reason = k8s.ReasonRecovered
+		reason = servicerow.ReasonRecovered
 	}
 
 	// Every node's proxy reports for itself, so those of one minute count as one occurrence.
@@ -93,7 +94,7 @@ func (p *historyPart) announce(e api.Event) {
 	if e.ByProxy {
 		occurrence = occurrence.Truncate(time.Minute)
 	}
-	p.kubernetes.source.Occurrence(lb.ParseName(e.Service), k8s.Occurrence{
+	p.kubernetes.source.Occurrence(lb.ParseName(e.Service), watch.Occurrence{
 		Kind: kind, Reason: reason, Message: e.Describe(), At: e.At, ID: occurrence.Format(time.RFC3339Nano),
 	})
 }

@@ -8,6 +8,7 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/internal/version"
 	"causeway/k8s"
+	"causeway/k8s/watch"
 	"causeway/observe/api"
 )
 
@@ -27,7 +28,7 @@ type kubernetesPart struct {
 	gossip      *gossipPart `start:"later"`
 
 	// source is nil if Services are declared through the local API.
-	source *k8s.Source
+	source *watch.Source
 	// redirects is closed once the local redirects are known. It is nil if they are not ours.
 	redirects <-chan struct{}
 }
@@ -38,7 +39,7 @@ func (p *kubernetesPart) Start(ctx context.Context, r *runner) (err error) {
 	if !k.Enabled() {
 		return nil
 	}
-	p.source, err = k8s.Connect(k8s.Config{
+	p.source, err = watch.Connect(k8s.Config{
 		Kubeconfig: k.Kubeconfig, Context: k.Context, InCluster: k.InCluster,
 		Node: p.cfg.nodeObject(), Cluster: p.cfg.Cluster.Name, ClusterID: uint8(p.cfg.Cluster.ID),
 		Chained: p.cfg.Cluster.Chained, RouteByAddress: p.cfg.Cluster.RouteByAddress,
@@ -48,7 +49,7 @@ func (p *kubernetesPart) Start(ctx context.Context, r *runner) (err error) {
 	if err != nil {
 		return err
 	}
-	p.source.OnNode(func(n k8s.OwnNode) {
+	p.source.OnNode(func(n watch.OwnNode) {
 		p.services.balancer.SetZone(n.Zone)
 		if p.cfg.Node.Zone == "" {
 			p.gossip.member.SetZone(n.Zone)
@@ -84,7 +85,7 @@ func (p *kubernetesPart) synced() bool {
 }
 
 // kubernetesStatus is nil without Kubernetes.
-func kubernetesStatus(source *k8s.Source) *api.Kubernetes {
+func kubernetesStatus(source *watch.Source) *api.Kubernetes {
 	if source == nil {
 		return nil
 	}

@@ -19,7 +19,7 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/clustermesh/table/tabletest"
 	"causeway/identity"
-	"causeway/k8s"
+	"causeway/k8s/watch"
 	"causeway/kvstore/fake"
 	"causeway/tunnel/transit"
 )
@@ -152,7 +152,7 @@ func TestNothingIsStaleUntilKubernetesIsRead(t *testing.T) {
 	tabletest.Until(t, tables, tables.Services, "the Service is there", func(txn statedb.ReadTxn) bool {
 		return tabletest.Keys(txn, tables.Services) == "east/web/host-ports.shop-1 east/web/shop"
 	})
-	if kubernetesStatus((*k8s.Source)(nil)) != nil {
+	if kubernetesStatus((*watch.Source)(nil)) != nil {
 		t.Error("an agent without Kubernetes has a status of it")
 	}
 }

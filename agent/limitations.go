@@ -6,7 +6,7 @@ import (
 
 	"causeway/agent/internal/limitations"
 	"causeway/clustermesh/table"
-	"causeway/k8s"
+	"causeway/k8s/watch"
 	"causeway/observe/api"
 )
 
@@ -34,5 +34,5 @@ func (p *limitationsPart) find() []api.Problem {
 	}
 
 	peers := slices.Collect(p.tables.Peers.Objects(p.tables.DB.ReadTxn()))
-	return limitations.ClientIPPreserved(peers, k8s.PreservingClientIPs(source))
+	return limitations.ClientIPPreserved(peers, watch.PreservingClientIPs(source))
 }

@@ -6,6 +6,7 @@ import (
 	"causeway/identity/nodeapi"
 	"causeway/internal/validate"
 	"causeway/k8s"
+	"causeway/k8s/nodeauth"
 )
 
 func (c *Config) checkNodeAPI() error {
@@ -31,7 +32,7 @@ func (c *Config) controllerClient() (*nodeapi.Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	directory, err := k8s.NewNodeAPI(rest, c.NodeAPI.Namespace)
+	directory, err := nodeauth.NewNodeAPI(rest, c.NodeAPI.Namespace)
 	if err != nil {
 		return nil, err
 	}

@@ -8,7 +8,7 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/clustermesh/visibility"
 	"causeway/identity"
-	"causeway/k8s"
+	"causeway/k8s/watch"
 	"causeway/lb"
 	"causeway/observe/api"
 )
@@ -68,7 +68,7 @@ func (p *scopesPart) chainedHostPorts(attached []identity.Endpoint) (ports []exp
 		return nil
 	}
 
-	add := func(namespace string, all []k8s.HostPort) {
+	add := func(namespace string, all []watch.HostPort) {
 		for _, h := range all {
 			ports = append(ports, exports.HostPort{Namespace: namespace, Protocol: h.Protocol, Port: h.Port, Address: h.Address})
 		}

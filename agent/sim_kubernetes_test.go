@@ -20,7 +20,7 @@ import (
 	"causeway/identity"
 	"causeway/internal/l4"
 	"causeway/internal/wait"
-	"causeway/k8s"
+	"causeway/k8s/manifest"
 	kubeobjects "causeway/k8s/objects"
 	"causeway/kvstore"
 	"causeway/lb"
@@ -129,7 +129,7 @@ func (s *simAPIServer) writeSlices() {
 
 // Apply and Delete implement server.Services.
 func (s *simAPIServer) Apply(_ context.Context, manifests []byte) ([]api.ServiceResult, error) {
-	declared, err := k8s.ParseServices(manifests)
+	declared, err := manifest.ParseServices(manifests)
 	if err != nil {
 		return nil, err
 	}
@@ -172,7 +172,7 @@ func (s *simAPIServer) Handle(mux *http.ServeMux) {
 
 func (s *simAPIServer) applyObjects(file io.Reader) error {
 	data, _ := io.ReadAll(file)
-	texts, err := k8s.SplitManifest(data)
+	texts, err := manifest.SplitManifest(data)
 	for _, text := range texts {
 		var head metav1.PartialObjectMetadata
 		if err := json.Unmarshal(text, &head); err != nil {

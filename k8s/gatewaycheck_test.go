@@ -16,6 +16,7 @@ import (
 
 	"causeway/internal/dev/testenv"
 	"causeway/k8s/gatewaycheck"
+	"causeway/k8s/internal/apitest"
 	"causeway/k8s/objects"
 )
 
@@ -38,7 +39,7 @@ func (r readOnly) RoundTrip(request *http.Request) (*http.Response, error) {
 // TestGatewayCheck runs the check on a cluster without Causeway and without CRDs.
 func TestGatewayCheck(t *testing.T) {
 	testenv.Merge(t, testenv.Gateway)
-	s := startAPIServer(t)
+	s := apitest.Start(t)
 	ctx := t.Context()
 	create := metav1.CreateOptions{}
 	must := func(_ any, err error) {
@@ -47,7 +48,7 @@ func TestGatewayCheck(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	core := s.client.CoreV1()
+	core := s.Client.CoreV1()
 	named := func(name string) metav1.ObjectMeta { return metav1.ObjectMeta{Name: name} }
 	for _, namespace := range []string{"shop", "ingress-nginx"} {
 		must(core.Namespaces().Create(ctx, &corev1.Namespace{ObjectMeta: named(namespace)}, create))
@@ -72,13 +73,13 @@ func TestGatewayCheck(t *testing.T) {
 				prefix + "auth-type":              "basic", prefix + "auth-secret": "users",
 			}
 		}
-		must(s.client.NetworkingV1().Ingresses("shop").Create(ctx, ing, create))
+		must(s.Client.NetworkingV1().Ingresses("shop").Create(ctx, ing, create))
 	}
 
 	check := func(token, namespace string) string {
 		reader, err := objects.NewReader(&rest.Config{
-			Host: "https://" + s.address, BearerToken: token,
-			CAFile:        s.file("ca.crt"),
+			Host: "https://" + s.Address, BearerToken: token,
+			CAFile:        s.File("ca.crt"),
 			WrapTransport: func(next http.RoundTripper) http.RoundTripper { return readOnly{t, next} },
 		})
 		must(nil, err)
@@ -101,11 +102,11 @@ func TestGatewayCheck(t *testing.T) {
 			}
 		}
 	}
-	expect(check(adminToken, ""), "basic=closed lost=closed plain=exposed", "not an htpasswd file", `!"assumed"`)
-	expect(check(adminToken, "default"), `"objects":[]`)
-	expect(check(guestToken, "shop"), "you may not list Ingresses in the namespace shop")
+	expect(check(apitest.AdminToken, ""), "basic=closed lost=closed plain=exposed", "not an htpasswd file", `!"assumed"`)
+	expect(check(apitest.AdminToken, "default"), `"objects":[]`)
+	expect(check(apitest.GuestToken, "shop"), "you may not list Ingresses in the namespace shop")
 
-	rbac := s.client.RbacV1()
+	rbac := s.Client.RbacV1()
 	must(rbac.Roles("shop").Create(ctx, &rbacv1.Role{ObjectMeta: named("view"), Rules: []rbacv1.PolicyRule{{
 		Verbs: []string{"get", "list"}, APIGroups: []string{"", networkingv1.GroupName},
 		Resources: []string{"ingresses", "services", "configmaps"},
@@ -116,11 +117,11 @@ func TestGatewayCheck(t *testing.T) {
 	}, create))
 	var got string
 	testenv.Eventually(t, "the role takes effect", func() bool {
-		got = check(guestToken, "shop")
+		got = check(apitest.GuestToken, "shop")
 		return !strings.HasPrefix(got, "you may not")
 	})
 	expect(got, "basic=works lost=closed plain=works", "Service shop/nope does not exist",
 		`"assumed":[{"kind":"Secret","namespace":"shop","name":"users"}]`, "You may not read some Secrets",
 		"Other namespaces' Ingresses are not visible", "ConfigMap was not found")
-	expect(check(guestToken, ""), "check one with --namespace")
+	expect(check(apitest.GuestToken, ""), "check one with --namespace")
 }

@@ -1,6 +1,7 @@
 package k8s
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -40,7 +41,7 @@ func NodeInfo(ctx context.Context, cfg *rest.Config, name string) (NodeAddresses
 
 // NodeIPs is like NodeInfo, but ignores pod CIDRs.
 func NodeIPs(ctx context.Context, cfg *rest.Config, name string) (NodeAddresses, error) {
-	return readNode(ctx, cfg, name, nodeIPs)
+	return readNode(ctx, cfg, name, IPsOfNode)
 }
 
 func readNode(
@@ -57,8 +58,8 @@ func readNode(
 	return read(&node)
 }
 
-// nodeExternalIPs skips invalid entries: most clusters never use them.
-func nodeExternalIPs(node *corev1.Node) (ips []netip.Addr) {
+// NodeExternalIPs skips invalid entries: most clusters never use them.
+func NodeExternalIPs(node *corev1.Node) (ips []netip.Addr) {
 	for _, a := range node.Status.Addresses {
 		if ip, err := netip.ParseAddr(a.Address); err == nil && a.Type == corev1.NodeExternalIP &&
 			validate.Address(ip) == nil {
@@ -68,8 +69,8 @@ func nodeExternalIPs(node *corev1.Node) (ips []netip.Addr) {
 	return ips
 }
 
-func nodeIPs(node *corev1.Node) (out NodeAddresses, err error) {
-	out.ExternalIPs, out.Locality = nodeExternalIPs(node), localityOf(node)
+func IPsOfNode(node *corev1.Node) (out NodeAddresses, err error) {
+	out.ExternalIPs, out.Locality = NodeExternalIPs(node), LocalityOf(node)
 	for _, a := range node.Status.Addresses {
 		if a.Type != corev1.NodeInternalIP {
 			continue
@@ -92,7 +93,7 @@ func nodeIPs(node *corev1.Node) (out NodeAddresses, err error) {
 }
 
 func nodeAddresses(node *corev1.Node) (NodeAddresses, error) {
-	out, err := nodeIPs(node)
+	out, err := IPsOfNode(node)
 	if err != nil {
 		return out, err
 	}
@@ -115,3 +116,17 @@ func nodeAddresses(node *corev1.Node) (NodeAddresses, error) {
 	}
 	return out, nil
 }
+
+func LocalityOf(node *corev1.Node) identity.Locality {
+	return identity.Locality{
+		Region: node.Labels[corev1.LabelTopologyRegion], Zone: node.Labels[corev1.LabelTopologyZone],
+		ZoneID: cmp.Or(node.Labels[labelZoneID], node.Labels[labelAWSZoneID]),
+	}
+}
+
+// These Node labels name the physical zone. AWS's cloud controller sets the
+// second, and administrators may set the first elsewhere.
+const (
+	labelZoneID    = "causeway.io/zone-id"
+	labelAWSZoneID = "topology.k8s.aws/zone-id"
+)

@@ -18,7 +18,7 @@ import (
 )
 
 // This file stores aliases in peer records. The allocation rules are in
-// aliasplan.go.
+// package addressplan.
 
 // allocationKey exists while aliases are being allocated. The transaction that
 // stores an allocation deletes it, on the condition that it is unchanged since

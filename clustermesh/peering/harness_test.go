@@ -39,7 +39,7 @@ import (
 	"causeway/kvstore"
 	"causeway/kvstore/etcd"
 	"causeway/kvstore/fake"
-	"causeway/kvstore/server"
+	etcdserver "causeway/kvstore/server"
 )
 
 // serverEnv makes the test binary run an etcd server, with the certificates of a directory, instead of the tests.
@@ -55,7 +55,7 @@ func TestMain(m *testing.M) {
 func serverMain(dir string) int {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	defer stop()
-	cfg := server.Config{
+	cfg := etcdserver.Config{
 		DataDir: filepath.Join(dir, "data"), ListenClient: os.Getenv(serverEnv + "_LISTEN"), UnsafeNoFsync: true,
 		LogLevel: "error",
 		CAFile:   filepath.Join(dir, "ca.crt"), CertFile: filepath.Join(dir, "server.crt"),
@@ -63,7 +63,7 @@ func serverMain(dir string) int {
 		Ready:   func(net.Addr) { fmt.Println("ready") },
 		Filter:  peerstore.ReadFilter{}, Limited: func(user string) bool { _, peer := pki.ClusterOf(user); return peer },
 	}
-	if err := server.Serve(ctx, cfg); err != nil {
+	if err := etcdserver.Serve(ctx, cfg); err != nil {
 		fmt.Println(err)
 		return 1
 	}

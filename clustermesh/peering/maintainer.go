@@ -12,7 +12,7 @@ import (
 
 // recordMaintainer is the maintainer of a process that has the CA key, and writes
 // the records itself. Its other methods are in aliases.go, renew.go and
-// declaration.go.
+// reconcilermarks.go.
 type recordMaintainer struct {
 	*Config
 	node    nodeAccess

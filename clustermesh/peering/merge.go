@@ -24,7 +24,7 @@ import (
 // the merge:
 //
 //  1. It surveys and locks both meshes (mergesurvey.go), and checks all pairs of
-//     clusters for conflicts (mergeplan.go). Nothing has changed yet.
+//     clusters for conflicts (package mergeplan). Nothing has changed yet.
 //  2. One mesh switches to the other's gossip keys (mergekeys.go).
 //  3. It connects with the issuer as usual, and releases the locks.
 //  4. Unless that connection is isolated, it introduces the other pairs.

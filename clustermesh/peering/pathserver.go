@@ -18,7 +18,8 @@ import (
 	"causeway/kvstore"
 )
 
-// pathsServer serves the service Paths. Its other methods are in meet.go and rekey.go.
+// pathsServer serves the service Paths. Its other methods are in introduceown.go and
+// linkkeyrotation.go.
 type pathsServer struct {
 	rpc.UnimplementedPathsServer
 	v *server

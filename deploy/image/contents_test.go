@@ -100,13 +100,12 @@ func TestImageRejectsTestCommands(t *testing.T) {
 		}
 	}
 
-	// The fake store shares its package with the real one, so only the linker drops it.
-	// A binary names its functions, for stack traces.
+	// The fake store must not be linked. A binary names its functions, for stack traces.
 	code, err := os.ReadFile(binary)
 	if err != nil {
 		t.Fatal(err)
 	}
-	for receiver, want := range map[string]bool{"kvstore/etcd.(*etcd).": true, "kvstore/etcd.(*Memory).": false} {
+	for receiver, want := range map[string]bool{"kvstore/etcd.(*etcd).": true, "kvstore/fake.(*Memory).": false} {
 		if got := bytes.Contains(code, []byte(receiver)); got != want {
 			t.Errorf("the binary has methods of %s: %t, want %t", receiver, got, want)
 		}

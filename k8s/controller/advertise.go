@@ -10,9 +10,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"causeway/clustermesh/peering/tokens"
-	"causeway/k8s"
 	"causeway/k8s/internal/peerings"
 	"causeway/k8s/objects"
+	"causeway/k8s/watch"
 	"causeway/kvstore"
 	"causeway/lb/routing"
 )
@@ -35,7 +35,7 @@ type advertiser struct {
 
 func newAdvertiser(namespace string) *advertiser {
 	return &advertiser{
-		id:    routing.ID{Kind: routing.KindService, Namespace: namespace, Name: k8s.TransitService},
+		id:    routing.ID{Kind: routing.KindService, Namespace: namespace, Name: watch.TransitService},
 		nodes: map[routing.ID]*corev1.Node{}, latest: make(chan []string, 1),
 	}
 }

@@ -12,7 +12,7 @@ import (
 
 	"causeway/identity/pki"
 	"causeway/internal/wait"
-	"causeway/k8s"
+	"causeway/k8s/nodeauth"
 )
 
 // ClientSecrets names existing Secrets in Holder.Namespace, in which every replica
@@ -37,7 +37,7 @@ func (c *controller) startClientSecrets(ctx context.Context, tasks *errgroup.Gro
 	if c.Etcd.CAKeyFile == "" {
 		return errors.New("client certificates for the UI and Hubble require the CA key")
 	}
-	kube, err := k8s.NewNodeAPI(c.rest, c.Holder.Namespace)
+	kube, err := nodeauth.NewNodeAPI(c.rest, c.Holder.Namespace)
 	if err != nil {
 		return err
 	}
@@ -49,7 +49,7 @@ func (c *controller) startClientSecrets(ctx context.Context, tasks *errgroup.Gro
 	return nil
 }
 
-func (c *controller) keepClientSecret(ctx context.Context, kube *k8s.NodeAPI, name, user string) {
+func (c *controller) keepClientSecret(ctx context.Context, kube *nodeauth.NodeAPI, name, user string) {
 	for failing := false; ctx.Err() == nil; {
 		err := c.renewClientSecret(ctx, kube, name, user)
 		if err != nil && !failing && ctx.Err() == nil {
@@ -64,7 +64,7 @@ func (c *controller) keepClientSecret(ctx context.Context, kube *k8s.NodeAPI, na
 	}
 }
 
-func (c *controller) renewClientSecret(ctx context.Context, kube *k8s.NodeAPI, name, user string) error {
+func (c *controller) renewClientSecret(ctx context.Context, kube *nodeauth.NodeAPI, name, user string) error {
 	ctx, cancel := context.WithTimeout(ctx, secretCheck)
 	defer cancel()
 	ca, err := c.Etcd.authority() // It may have been replaced.

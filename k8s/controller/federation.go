@@ -14,7 +14,7 @@ import (
 	"causeway/clustermesh/ca/caholder"
 	"causeway/identity/spiffe/federation"
 	"causeway/identity/spiffe/svid"
-	"causeway/k8s"
+	"causeway/k8s/nodeauth"
 	"causeway/kvstore"
 )
 
@@ -39,7 +39,7 @@ type SPIFFE struct {
 
 // configureSPIFFE adds the identity settings and federation, if SVIDs are issued.
 func (c *controller) configureSPIFFE(
-	ctx context.Context, tasks *errgroup.Group, kube *k8s.NodeAPI, cfg *caholder.NodeAPIConfig,
+	ctx context.Context, tasks *errgroup.Group, kube *nodeauth.NodeAPI, cfg *caholder.NodeAPIConfig,
 ) {
 	if cfg.SVID == nil {
 		return
@@ -52,7 +52,7 @@ func (c *controller) configureSPIFFE(
 	}
 	maps := federationMaps{kube, c.NodeAPI.Namespace}
 	cfg.Federation = &federation.Config{
-		Declaration: maps.declaration, Source: "ConfigMap " + maps.namespace + "/" + k8s.FederationName, Store: maps,
+		Declaration: maps.declaration, Source: "ConfigMap " + maps.namespace + "/" + nodeauth.FederationName, Store: maps,
 	}
 	if port := c.SPIFFE.EndpointPort; port != 0 {
 		cfg.Federation.Listen = netip.AddrPortFrom(c.NodeAPI.Address.Addr(), port)
@@ -73,16 +73,16 @@ func (c *controller) configureSPIFFE(
 
 // federationMaps implements [federation.Store], and reads the declaration.
 type federationMaps struct {
-	kube      *k8s.NodeAPI
+	kube      *nodeauth.NodeAPI
 	namespace string
 }
 
 func (m federationMaps) String() string {
-	return "ConfigMap " + m.namespace + "/" + k8s.TrustBundleName
+	return "ConfigMap " + m.namespace + "/" + nodeauth.TrustBundleName
 }
 
 func (m federationMaps) declaration(ctx context.Context) ([]byte, error) {
-	found, err := m.kube.ConfigMap(ctx, k8s.FederationName)
+	found, err := m.kube.ConfigMap(ctx, nodeauth.FederationName)
 	if apierrors.IsNotFound(err) {
 		return nil, nil
 	}
@@ -94,7 +94,7 @@ func (m federationMaps) declaration(ctx context.Context) ([]byte, error) {
 }
 
 func (m federationMaps) Load(ctx context.Context) ([]byte, string, error) {
-	found, err := m.kube.ConfigMap(ctx, k8s.TrustBundleName)
+	found, err := m.kube.ConfigMap(ctx, nodeauth.TrustBundleName)
 	return []byte(found.Data[stateItem]), found.ResourceVersion, err
 }
 
@@ -107,7 +107,7 @@ func (m federationMaps) Save(ctx context.Context, s federation.State, version st
 		}
 		items[bundlePEMItem], items[bundleSPIFFEItem] = string(own.PEM()), string(document)
 	}
-	err := m.kube.PatchConfigMap(ctx, k8s.TrustBundleName, version, items)
+	err := m.kube.PatchConfigMap(ctx, nodeauth.TrustBundleName, version, items)
 	if apierrors.IsConflict(err) {
 		return kvstore.ErrConflict
 	}

@@ -12,9 +12,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 
-	"causeway/k8s"
 	"causeway/k8s/controller/pool"
 	"causeway/k8s/objects"
+	"causeway/k8s/watch"
 	"causeway/lb/gateway"
 	"causeway/lb/routing"
 )
@@ -112,7 +112,7 @@ func gatewaySlices(s *corev1.Service, nodes []target) (all []*discoveryv1.Endpoi
 		if i > 0 {
 			name = s.Name + "-" + strings.ToLower(string(family))
 		}
-		slice := newSlice(s, name, k8s.ManagedByGateway, family)
+		slice := newSlice(s, name, watch.ManagedByGateway, family)
 		slice.Labels[gateway.LabelServiceProxy] = gateway.ServiceProxyName
 		for j, p := range s.Spec.Ports {
 			if p.NodePort != 0 { // The target port follows it with a delay.

@@ -13,8 +13,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 
-	"causeway/k8s"
 	"causeway/k8s/objects"
+	"causeway/k8s/watch"
 	"causeway/kvstore"
 	"causeway/lb"
 	"causeway/lb/globaldns"
@@ -51,7 +51,7 @@ func (c *controller) newDNSNames(ctx context.Context, g *gateways, write func([]
 }
 
 func dnsServiceID(namespace string) routing.ID {
-	return routing.ID{Kind: routing.KindService, Namespace: namespace, Name: k8s.GlobalDNSService}
+	return routing.ID{Kind: routing.KindService, Namespace: namespace, Name: watch.GlobalDNSService}
 }
 
 func (n *dnsNames) update(changed map[routing.ID]objects.Object) ([]routing.Change, func(*objects.Writer)) {

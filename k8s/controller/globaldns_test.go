@@ -7,8 +7,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"causeway/k8s"
 	"causeway/k8s/objects"
+	"causeway/k8s/watch"
 	"causeway/kvstore"
 	"causeway/lb/globaldns"
 	"causeway/lb/globaldns/declare"
@@ -63,12 +63,12 @@ func TestServicesDeclareNames(t *testing.T) {
 	s.Spec.Type = corev1.ServiceTypeClusterIP
 	expect(s, path, "", "not LoadBalancer")
 
-	server := balancedService("mesh", k8s.GlobalDNSService, corev1.LoadBalancerIngress{IP: "192.0.2.53"})
+	server := balancedService("mesh", watch.GlobalDNSService, corev1.LoadBalancerIngress{IP: "192.0.2.53"})
 	expect(server, globaldns.NameServerID.Path(), "192.0.2.53", "")
 }
 
 func TestDNSEndpointsHaveTheNamesThatRBACAllows(t *testing.T) {
-	s := balancedService("mesh", k8s.GlobalDNSService, corev1.LoadBalancerIngress{})
+	s := balancedService("mesh", watch.GlobalDNSService, corev1.LoadBalancerIngress{})
 	s.Spec.IPFamilies = []corev1.IPFamily{corev1.IPv4Protocol, corev1.IPv6Protocol}
 	task := newDNSEndpoints("mesh")
 	now := time.Now()

@@ -5,7 +5,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"causeway/k8s"
+	"causeway/k8s/inspection"
 	"causeway/policy/inspection/keyservice"
 )
 
@@ -23,7 +23,7 @@ func (c *controller) startTLSInspection(ctx context.Context, tasks *errgroup.Gro
 	if !c.TLSInspection.Enabled {
 		return nil
 	}
-	provider, err := k8s.NewInspection(c.rest, k8s.InspectionConfig{
+	provider, err := inspection.New(c.rest, inspection.Config{
 		Cluster: c.TLSInspection.Cluster, Namespace: c.NodeAPI.Namespace, Log: c.Log,
 		CASecret: c.TLSInspection.CASecret, Upstream: c.TLSInspection.CAIssuer != "",
 	})

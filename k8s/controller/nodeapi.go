@@ -11,7 +11,7 @@ import (
 	"causeway/clustermesh/ca/caholder"
 	"causeway/clustermesh/ca/nodecreds"
 	"causeway/identity/nodeapi"
-	"causeway/k8s"
+	"causeway/k8s/nodeauth"
 )
 
 // NodeAPI configures the server that agents call. Every replica runs it.
@@ -27,7 +27,7 @@ func (c *controller) startNodeAPI(ctx context.Context, tasks *errgroup.Group) er
 	if !c.NodeAPI.Address.IsValid() {
 		return nil
 	}
-	kube, err := k8s.NewNodeAPI(c.rest, c.NodeAPI.Namespace)
+	kube, err := nodeauth.NewNodeAPI(c.rest, c.NodeAPI.Namespace)
 	if err != nil {
 		return err
 	}
@@ -45,7 +45,7 @@ func (c *controller) startNodeAPI(ctx context.Context, tasks *errgroup.Group) er
 			return errors.New("per-node credentials require the cluster's name and its CA key")
 		}
 		cfg.Holder = c.holder
-		cfg.Mirror = k8s.RevokedNodes{API: kube}
+		cfg.Mirror = nodeauth.RevokedNodes{API: kube}
 	}
 	c.configureSPIFFE(ctx, tasks, kube, &cfg)
 	nodes, err := caholder.NewNodeAPI(cfg)
@@ -68,7 +68,7 @@ func (c *controller) startNodeAPI(ctx context.Context, tasks *errgroup.Group) er
 }
 
 // nodeObjects implements [nodecreds.Nodes].
-type nodeObjects struct{ kube *k8s.NodeAPI }
+type nodeObjects struct{ kube *nodeauth.NodeAPI }
 
 func (n nodeObjects) Get(ctx context.Context, name string) (*nodecreds.NodeObject, error) {
 	node, err := n.kube.Node(ctx, name)

@@ -10,8 +10,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 
-	"causeway/k8s"
 	"causeway/k8s/objects"
+	"causeway/k8s/watch"
 	"causeway/lb/gateway"
 	"causeway/lb/routing"
 )
@@ -132,12 +132,12 @@ func TestTransitEndpointsSkipExcludedNodes(t *testing.T) {
 	}
 	expect("all are excluded", "10.0.0.1:7970=a 10.0.0.2:7970=b",
 		&corev1.Service{
-			Namespace: "mesh", Name: k8s.TransitService,
+			Namespace: "mesh", Name: watch.TransitService,
 			Spec: corev1.ServiceSpec{Ports: []corev1.ServicePort{{Port: 7970}}},
 		},
 		targetNode(1, excludedLabel), agentOn(1, "a", corev1.PodRunning),
 		targetNode(2, excludedLabel), agentOn(2, "b", corev1.PodRunning))
 	expect("a node without an agent", "10.0.0.1:7970=a 10.0.0.2:7970=b", targetNode(3))
 	expect("it has one", "10.0.0.3:7970=c", agentOn(3, "c", corev1.PodRunning))
-	expect("the transit label wins", "10.0.0.2:7970=b", targetNode(2, excludedLabel, k8s.LabelTransit+"=true"))
+	expect("the transit label wins", "10.0.0.2:7970=b", targetNode(2, excludedLabel, watch.LabelTransit+"=true"))
 }

@@ -9,9 +9,9 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 
 	"causeway/identity"
-	"causeway/k8s"
 	"causeway/k8s/controller/pool"
 	"causeway/k8s/objects"
+	"causeway/k8s/watch"
 	"causeway/lb/routing"
 	"causeway/tunnel/transit"
 )
@@ -28,7 +28,7 @@ type transitEndpoints struct {
 
 func newTransitEndpoints(namespace string) *transitEndpoints {
 	return &transitEndpoints{
-		id:      routing.ID{Kind: routing.KindService, Namespace: namespace, Name: k8s.TransitService},
+		id:      routing.ID{Kind: routing.KindService, Namespace: namespace, Name: watch.TransitService},
 		targets: newTargets(),
 	}
 }
@@ -63,14 +63,14 @@ func (t *transitEndpoints) update(changed map[routing.ID]objects.Object) ([]rout
 		if len(nodes) > 0 && !included && pool.AssignedByOther(service) {
 			w.Warn(service, "TransitNodesExcluded", "All transit nodes have the label "+
 				corev1.LabelNodeExcludeBalancers+", so most load balancers send them no traffic. "+
-				"Remove it, or label other nodes with "+k8s.LabelTransit+"=true")
+				"Remove it, or label other nodes with "+watch.LabelTransit+"=true")
 		}
 	}
 }
 
 // transitNodes chooses as the agents do. The transit label wins over the exclusion.
 func transitNodes(all []target) (chosen []target) {
-	labeled := func(n target) bool { return n.Labels[k8s.LabelTransit] == "true" }
+	labeled := func(n target) bool { return n.Labels[watch.LabelTransit] == "true" }
 	if !slices.ContainsFunc(all, labeled) {
 		all = withoutExcluded(all)
 	}

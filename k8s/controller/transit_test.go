@@ -8,8 +8,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
-	"causeway/k8s"
 	"causeway/k8s/objects"
+	"causeway/k8s/watch"
 	"causeway/lb/routing"
 )
 
@@ -37,7 +37,7 @@ func TestTransitEndpointsFollowNodes(t *testing.T) {
 		}
 		return slices.Sorted(slices.Values(ready))
 	}
-	all := []objects.Object{&corev1.Service{Namespace: "mesh", Name: k8s.TransitService, Spec: corev1.ServiceSpec{
+	all := []objects.Object{&corev1.Service{Namespace: "mesh", Name: watch.TransitService, Spec: corev1.ServiceSpec{
 		Ports: []corev1.ServicePort{{
 			Name: "udp", Protocol: corev1.ProtocolUDP, Port: 443, TargetPort: intstr.FromInt32(7970),
 		}},
@@ -55,7 +55,7 @@ func TestTransitEndpointsFollowNodes(t *testing.T) {
 	if got := change(all...); !slices.Equal(got, before) {
 		t.Errorf("with Fargate nodes: %q, want %q", got, before)
 	}
-	labeled := map[string]string{k8s.LabelTransit: "true"}
+	labeled := map[string]string{watch.LabelTransit: "true"}
 	if got := change(node(1, corev1.ConditionTrue, labeled), node(4, corev1.ConditionTrue, labeled)); !slices.Equal(got,
 		[]string{"10.0.0.1", "10.0.0.4"}) {
 		t.Errorf("with two labeled nodes: %q", got)

@@ -7,13 +7,14 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
 	"causeway/identity/spiffe/upstream"
-	"causeway/k8s"
+	"causeway/k8s/certmanager"
+	"causeway/k8s/nodeauth"
 	"causeway/kvstore"
 	"causeway/policy/inspection"
 )
 
 // newRenewers prepares the renewal of intermediate CAs, which the leader runs.
-func (c *controller) newRenewers(kube *k8s.NodeAPI) error {
+func (c *controller) newRenewers(kube *nodeauth.NodeAPI) error {
 	if w := c.WorkloadIdentity; w.TrustDomain != "" && w.CAIssuer != "" {
 		err := c.addRenewer(kube, w.CAIssuer, w.StateSecret, func(s *upstream.Spec) (upstream.Profile, error) {
 			return s.WorkloadProfile(w.TrustDomain, w.TTL)
@@ -36,7 +37,7 @@ func (c *controller) newRenewers(kube *k8s.NodeAPI) error {
 // addRenewer keeps an intermediate in a Secret. Its CertificateRequests have the
 // Secret's name.
 func (c *controller) addRenewer(
-	kube *k8s.NodeAPI, issuer, secret string, profile func(*upstream.Spec) (upstream.Profile, error),
+	kube *nodeauth.NodeAPI, issuer, secret string, profile func(*upstream.Spec) (upstream.Profile, error),
 ) error {
 	spec, err := upstream.Parse(issuer)
 	if err != nil {
@@ -54,7 +55,7 @@ func (c *controller) addRenewer(
 	}
 	if spec.Scheme == upstream.Vault {
 		r.Signer = upstream.NewVault(spec, r.Items, upstream.VaultTokenFile)
-	} else if r.Signer, err = k8s.NewCertManager(c.rest, c.NodeAPI.Namespace, secret, spec); err != nil {
+	} else if r.Signer, err = certmanager.New(c.rest, c.NodeAPI.Namespace, secret, spec); err != nil {
 		return err
 	}
 	c.renewers = append(c.renewers, r)
@@ -63,7 +64,7 @@ func (c *controller) addRenewer(
 
 // upstreamSecret is an item of a CA's Secret as an [upstream.Store].
 type upstreamSecret struct {
-	kube *k8s.NodeAPI
+	kube *nodeauth.NodeAPI
 	name string
 }
 

@@ -10,7 +10,7 @@ import (
 
 	"causeway/identity/spiffe/svid"
 	"causeway/identity/spiffe/upstream"
-	"causeway/k8s"
+	"causeway/k8s/nodeauth"
 	"causeway/kvstore"
 )
 
@@ -36,7 +36,7 @@ type WorkloadIdentity struct {
 }
 
 // svidConfig returns the SVID issuer's configuration, or nil if it is disabled.
-func (c *controller) svidConfig(kube *k8s.NodeAPI) *svid.Config {
+func (c *controller) svidConfig(kube *nodeauth.NodeAPI) *svid.Config {
 	w := c.WorkloadIdentity
 	if w.TrustDomain == "" {
 		return nil
@@ -58,7 +58,7 @@ func (c *controller) svidConfig(kube *k8s.NodeAPI) *svid.Config {
 
 // caSecret is a Secret as an [svid.Store] or an [svid.External].
 type caSecret struct {
-	kube            *k8s.NodeAPI
+	kube            *nodeauth.NodeAPI
 	namespace, name string
 }
 

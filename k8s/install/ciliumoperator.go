@@ -20,12 +20,13 @@ import (
 	"causeway/internal/kinds"
 	"causeway/k8s"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/watch"
 	"causeway/lb"
 )
 
 // checkCiliumMCS accepts Cilium's MCS-API only in standby, where agents yield to it.
 func (pf preflight) checkCiliumMCS(ctx context.Context, o Options, a *ciliumAgents) error {
-	if !k8s.CiliumEnables(cilium.MCSKey, a.config, corev1.PodSpec{}) {
+	if !watch.CiliumEnables(cilium.MCSKey, a.config, corev1.PodSpec{}) {
 		return nil
 	}
 	if !o.Standby {
@@ -78,7 +79,7 @@ func ReadCiliumOperator(ctx context.Context, c *Cluster) (*CiliumOperator, error
 		return m, err
 	}
 
-	m.HasMCS = k8s.CiliumEnables(cilium.MCSKey, found.config, corev1.PodSpec{})
+	m.HasMCS = watch.CiliumEnables(cilium.MCSKey, found.config, corev1.PodSpec{})
 	err = errors.Join(m.readOperator(ctx, found), m.readImports(ctx))
 	if err != nil && (m.HasMCS || !apierrors.IsForbidden(err)) {
 		return nil, fmt.Errorf("reading Cilium's operator and ServiceImports: %w", err)
@@ -96,7 +97,7 @@ func (m *CiliumOperator) readOperator(ctx context.Context, a *ciliumAgents) erro
 	}
 
 	for _, key := range []string{cilium.MCSKey, cilium.SyncKey} {
-		if slices.ContainsFunc(pods, func(pod corev1.Pod) bool { return k8s.CiliumEnables(key, a.config, pod.Spec) }) {
+		if slices.ContainsFunc(pods, func(pod corev1.Pod) bool { return watch.CiliumEnables(key, a.config, pod.Spec) }) {
 			m.Running = append(m.Running, key)
 		}
 	}
@@ -129,7 +130,7 @@ func describeImport(o *v1beta1.ServiceImport, services map[lb.Name]*corev1.Servi
 	i := CiliumImport{
 		Name:     lb.Name{Namespace: o.Namespace, Name: o.Name},
 		Service:  lb.Name{Namespace: o.Namespace, Name: cilium.DerivedName(o.Namespace, o.Name)},
-		Headless: o.Spec.Type == v1beta1.Headless, Released: !k8s.IsCiliumImport(o),
+		Headless: o.Spec.Type == v1beta1.Headless, Released: !watch.IsCiliumImport(o),
 	}
 	for _, c := range o.Status.Clusters {
 		i.Exporters = append(i.Exporters, c.Cluster)
@@ -151,7 +152,7 @@ func (m *CiliumOperator) eachImport(ctx context.Context, visit visitor) error {
 // An operator that still runs marks them as its own again.
 func (m *CiliumOperator) Release(ctx context.Context) error {
 	return m.eachImport(ctx, func(api dynamic.ResourceInterface, o *unstructured.Unstructured) error {
-		if !k8s.IsCiliumImport(o) {
+		if !watch.IsCiliumImport(o) {
 			return nil
 		}
 

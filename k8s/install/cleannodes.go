@@ -18,6 +18,7 @@ import (
 
 	"causeway/internal/wait"
 	"causeway/k8s"
+	"causeway/k8s/boot"
 	"causeway/k8s/install/internal/kube"
 )
 
@@ -414,7 +415,7 @@ func (nc *nodeCleaner) removeTaints(ctx context.Context) error {
 			return fmt.Errorf("the API server %s: list Nodes: %w", nc.api.Host, err)
 		}
 		for i := range nodes {
-			removed, err := k8s.RemoveTaints(ctx, nc.api.Core, &nodes[i], k8s.TaintNotReady, k8s.TaintNotReadyAutoscaler)
+			removed, err := boot.RemoveTaints(ctx, nc.api.Core, &nodes[i], boot.TaintNotReady, boot.TaintNotReadyAutoscaler)
 			switch {
 			case apierrors.IsConflict(err):
 				again = true

@@ -24,6 +24,7 @@ import (
 	"causeway/k8s"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/relay"
+	"causeway/k8s/watch"
 	"causeway/lb"
 )
 
@@ -142,7 +143,7 @@ func testAbsentCRDs(t *testing.T, cp *controlPlane, c *testClient) {
 	tables, err := table.NewTables()
 	must(err)
 	log := slog.New(slog.DiscardHandler)
-	source, err := k8s.Connect(k8s.Config{
+	source, err := watch.Connect(k8s.Config{
 		Kubeconfig: kubeconfig, Node: "node1", Cluster: "east", ClusterID: 1, Tables: tables,
 		Refusals: table.NewRefusals(), Log: log,
 	})
@@ -165,7 +166,7 @@ func testAbsentCRDs(t *testing.T, cp *controlPlane, c *testClient) {
 		}
 		if round == 0 {
 			running.Go(func() { source.Run(ctx) })
-			running.Go(func() { source.Multicluster(ctx, k8s.MirrorConfig{}) })
+			running.Go(func() { source.Multicluster(ctx, watch.MirrorConfig{}) })
 			running.Go(func() { server.Run(ctx) })
 		}
 		lastMiss.Store(new(time.Now()))

@@ -12,7 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 
 	"causeway/identity/spiffe/svid"
-	"causeway/k8s"
+	"causeway/k8s/nodeauth"
 )
 
 const dnsNamesRoleName = "causeway-svid-dns-names"
@@ -82,10 +82,10 @@ const trustDomainTemplate = `{{ $usual := print (nospace .Values.clusterName) ".
 // federationObjects include the controller's ConfigMap, whose data it owns, but
 // not the administrator's.
 func (v scope) federationObjects() []runtime.Object {
-	return append([]runtime.Object{&corev1.ConfigMap{ObjectMeta: v.meta(k8s.TrustBundleName, controllerComponent)}},
-		v.grant(k8s.TrustBundleName, ControllerName,
-			named(rule("", []string{"configmaps"}, "get", "patch"), k8s.TrustBundleName),
-			named(rule("", []string{"configmaps"}, "get"), k8s.FederationName),
+	return append([]runtime.Object{&corev1.ConfigMap{ObjectMeta: v.meta(nodeauth.TrustBundleName, controllerComponent)}},
+		v.grant(nodeauth.TrustBundleName, ControllerName,
+			named(rule("", []string{"configmaps"}, "get", "patch"), nodeauth.TrustBundleName),
+			named(rule("", []string{"configmaps"}, "get"), nodeauth.FederationName),
 		)...)
 }
 

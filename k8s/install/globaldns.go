@@ -20,7 +20,7 @@ import (
 	"causeway/internal/installopt"
 	"causeway/internal/ports"
 	"causeway/internal/validate"
-	"causeway/k8s"
+	"causeway/k8s/watch"
 	"causeway/lb/globaldns"
 )
 
@@ -180,7 +180,7 @@ func (o *Options) globalDNSObjects() []runtime.Object {
 // globalDNSService has no selector, because the controller writes its endpoints. Its
 // traffic policy preserves resolvers' IPs, which the rate limit needs.
 func (v scope) globalDNSService(port int, annotations map[string]string) *corev1.Service {
-	service := &corev1.Service{ObjectMeta: v.meta(k8s.GlobalDNSService, globalDNSComponent), Spec: corev1.ServiceSpec{
+	service := &corev1.Service{ObjectMeta: v.meta(watch.GlobalDNSService, globalDNSComponent), Spec: corev1.ServiceSpec{
 		Type: corev1.ServiceTypeLoadBalancer, ExternalTrafficPolicy: corev1.ServiceExternalTrafficPolicyLocal,
 		IPFamilyPolicy: new(corev1.IPFamilyPolicyPreferDualStack),
 		Ports: []corev1.ServicePort{
@@ -193,7 +193,7 @@ func (v scope) globalDNSService(port int, annotations map[string]string) *corev1
 }
 
 func (v scope) globalDNSAccess() []runtime.Object {
-	const name = k8s.GlobalDNSService
+	const name = watch.GlobalDNSService
 	endpoints := rule("discovery.k8s.io", []string{"endpointslices"}, "create", "patch")
 	return v.grant(name, ControllerName, named(endpoints, name+"-ipv4", name+"-ipv6"))
 }

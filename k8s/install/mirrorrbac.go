@@ -8,8 +8,8 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"sigs.k8s.io/mcs-api/pkg/apis/v1beta1"
 
-	"causeway/k8s"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/watch"
 )
 
 // mirrorRoleName names the ClusterRole of agents that do not write through the
@@ -42,7 +42,7 @@ func mirrorBinding(v scope, name string) *rbacv1.ClusterRoleBinding {
 }
 
 func upgradeBindingRule(verbs ...string) rbacv1.PolicyRule {
-	return named(rule(rbacv1.GroupName, []string{"clusterrolebindings"}, verbs...), k8s.UpgradeBindingName)
+	return named(rule(rbacv1.GroupName, []string{"clusterrolebindings"}, verbs...), watch.UpgradeBindingName)
 }
 
 // keepAgentWritesRules let the setup Job call keepAgentWrites.
@@ -65,7 +65,7 @@ func keepAgentWrites(ctx context.Context, c *apiClient, has *Options, o Options,
 	if owner == nil {
 		return err
 	}
-	binding := mirrorBinding(scope{o.Namespace}, k8s.UpgradeBindingName)
+	binding := mirrorBinding(scope{o.Namespace}, watch.UpgradeBindingName)
 	// An uninstall deletes the owner, and thereby the binding.
 	binding.OwnerReferences = []metav1.OwnerReference{
 		{APIVersion: rbacv1.SchemeGroupVersion.String(), Kind: "ClusterRole", Name: owner.Name, UID: owner.UID},

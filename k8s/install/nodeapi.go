@@ -9,8 +9,8 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"causeway/identity/nodeapi"
-	"causeway/k8s"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/nodeauth"
 )
 
 const (
@@ -44,7 +44,7 @@ func (v scope) nodeAPIObjects() []runtime.Object {
 	}
 	all := []runtime.Object{
 		&corev1.ConfigMap{ObjectMeta: v.meta(nodeAPIName, controllerComponent)},
-		&corev1.ConfigMap{ObjectMeta: v.meta(k8s.RevokedNodesName, controllerComponent)},
+		&corev1.ConfigMap{ObjectMeta: v.meta(nodeauth.RevokedNodesName, controllerComponent)},
 		v.controllerClusterRole(nodeAPIName, append(mirrorRules("get"),
 			upgradeBindingRule("get", "delete"),
 			rule("authentication.k8s.io", []string{"tokenreviews"}, "create"),
@@ -54,7 +54,7 @@ func (v scope) nodeAPIObjects() []runtime.Object {
 		v.controllerClusterRoleBinding(nodeAPIName),
 	}
 	all = append(all,
-		v.grant(nodeAPIName, ControllerName, named(directory("get", "patch"), nodeAPIName, k8s.RevokedNodesName))...)
+		v.grant(nodeAPIName, ControllerName, named(directory("get", "patch"), nodeAPIName, nodeauth.RevokedNodesName))...)
 	return append(all, v.grant(nodeAPIName+"-client", AgentName, directory("get"))...)
 }
 

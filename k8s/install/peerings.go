@@ -21,9 +21,9 @@ import (
 	"causeway/clustermesh/peering/records"
 	"causeway/internal/kinds"
 	peerscope "causeway/internal/scope"
-	"causeway/k8s"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/internal/peerings"
+	"causeway/k8s/watch"
 )
 
 func peeringCRD() kube.Entry { return ownedCRD(kinds.Named(peerings.Kind)) }
@@ -115,7 +115,7 @@ func (c *Cluster) PeeringEnd(ctx context.Context, namespace string) (end Peering
 	if len(end.Transit) > 0 {
 		return end, nil
 	}
-	service, err := kube.Get[corev1.Service](ctx, c.api, namespace, k8s.TransitService)
+	service, err := kube.Get[corev1.Service](ctx, c.api, namespace, watch.TransitService)
 	if apierrors.IsNotFound(err) {
 		return end, nil
 	}
@@ -129,7 +129,7 @@ func (c *Cluster) PeeringEnd(ctx context.Context, namespace string) (end Peering
 	end.Transit = peerings.TransitAddresses(service, each)
 	if len(end.Transit) == 0 {
 		return end, fmt.Errorf("the Service %s/%s has no address yet: wait for its load balancer",
-			namespace, k8s.TransitService)
+			namespace, watch.TransitService)
 	}
 	return end, nil
 }

@@ -19,6 +19,7 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/internal/dev/testenv"
 	"causeway/k8s"
+	"causeway/k8s/watch"
 	policykinds "causeway/policy/manifest"
 )
 
@@ -65,7 +66,7 @@ func testPluginPolicies(t *testing.T, cp *controlPlane, c *testClient, o Options
 		cp.admin.Host, cp.admin.BearerToken, agentUser))
 	tables, err := table.NewTables()
 	must(err)
-	source, err := k8s.Connect(k8s.Config{
+	source, err := watch.Connect(k8s.Config{
 		Kubeconfig: kubeconfig, Node: "node1", Cluster: "east", ClusterID: 1, Tables: tables,
 		Refusals: table.NewRefusals(), Log: slog.New(slog.DiscardHandler),
 	})

@@ -12,7 +12,7 @@ import (
 
 	"causeway/internal/cilium"
 	"causeway/internal/kinds"
-	"causeway/k8s"
+	"causeway/k8s/watch"
 	"causeway/policy"
 )
 
@@ -41,7 +41,7 @@ func (o *Options) ciliumObjects() []runtime.Object {
 }
 
 func (a *ciliumAgents) policyMode() policy.Mode {
-	return k8s.CiliumPolicyMode(a.Namespace, a.config, a.Spec.Template.Spec)
+	return watch.CiliumPolicyMode(a.Namespace, a.config, a.Spec.Template.Spec)
 }
 
 // policyMode returns the mode that agents use alongside a Cilium, which may be nil.

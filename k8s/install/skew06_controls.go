@@ -14,8 +14,8 @@ import (
 	"k8s.io/utils/ptr"
 
 	"causeway/internal/kinds"
-	"causeway/k8s"
 	"causeway/k8s/rollback"
+	"causeway/k8s/servicerow"
 	"causeway/lb"
 	"causeway/lb/gateway"
 	"causeway/lb/gateway/routepolicy"
@@ -81,7 +81,7 @@ func (c *apiClient) annotationClosures(ctx context.Context) (lines []string, err
 		name := service.GetNamespace() + "/" + service.GetName()
 		given := service.GetAnnotations()
 
-		for _, key := range k8s.ExposureAnnotations {
+		for _, key := range servicerow.ExposureAnnotations {
 			if _, has := given[key]; has {
 				lines = append(lines, fmt.Sprintf("Service %s will lose the addresses that %s may exclude; "+
 					"to keep them, remove it", name, key))
@@ -89,7 +89,7 @@ func (c *apiClient) annotationClosures(ctx context.Context) (lines []string, err
 		}
 
 		for _, key := range slices.Sorted(maps.Keys(given)) {
-			if k8s.IsExposureMistake(key) && service.GetLabels()[gateway.LabelServiceProxy] == "" {
+			if servicerow.IsExposureMistake(key) && service.GetLabels()[gateway.LabelServiceProxy] == "" {
 				lines = append(lines, fmt.Sprintf("Service %s will have only its cluster IP; fix or remove %s", name, key))
 			}
 		}
@@ -97,7 +97,7 @@ func (c *apiClient) annotationClosures(ctx context.Context) (lines []string, err
 		normalized, _ := lb.NormalizeAnnotations(given)
 		if valid, _ := lb.SalvageAnnotations(normalized); lb.OnlyClusters(valid) == lb.NoClusters {
 			lines = append(lines, fmt.Sprintf("Service %s will have no backends; "+
-				"fix the annotation that its Event %s names", name, k8s.ReasonInvalidAnnotation))
+				"fix the annotation that its Event %s names", name, servicerow.ReasonInvalidAnnotation))
 		}
 	})
 	return lines, err

@@ -10,8 +10,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"causeway/k8s"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/watch"
 )
 
 // Version 0.6.0 serves the Workload API's TCP endpoint to every pod, whatever its spec says.
@@ -24,7 +24,7 @@ func (c *apiClient) workloadAPIClosures(ctx context.Context, o Options) ([]strin
 
 	port := uint16(o.Ports.WithDefaults().WorkloadAPI)
 	general := []string{fmt.Sprintf("port %d will serve SVIDs only to pods whose spec names it; "+
-		"if a pod has that address only in a file, a Secret or its image, set %s in its env", port, k8s.SPIFFESocketVariable)}
+		"if a pod has that address only in a file, a Secret or its image, set %s in its env", port, watch.SPIFFESocketVariable)}
 
 	configMaps, err := kube.List[corev1.ConfigMap](ctx, c, metav1.NamespaceAll, metav1.ListOptions{})
 	if kube.Unreadable(err) { // as in Helm's setup Job
@@ -41,7 +41,7 @@ func (c *apiClient) workloadAPIClosures(ctx context.Context, o Options) ([]strin
 func refusedSVIDClients(pods []corev1.Pod, configMaps []corev1.ConfigMap, port uint16) (lines []string) {
 	hasAddress := map[types.NamespacedName]bool{}
 	for _, m := range configMaps {
-		if slices.ContainsFunc(slices.Collect(maps.Values(m.Data)), func(text string) bool { return k8s.HasTCPURL(text, port) }) {
+		if slices.ContainsFunc(slices.Collect(maps.Values(m.Data)), func(text string) bool { return watch.HasTCPURL(text, port) }) {
 			hasAddress[types.NamespacedName{Namespace: m.Namespace, Name: m.Name}] = true
 		}
 	}
@@ -52,9 +52,9 @@ func refusedSVIDClients(pods []corev1.Pod, configMaps []corev1.ConfigMap, port u
 		at := slices.IndexFunc(used, func(name string) bool {
 			return hasAddress[types.NamespacedName{Namespace: pod.Namespace, Name: name}]
 		})
-		if at >= 0 && !k8s.NamesWorkloadAPI(pod, port) {
+		if at >= 0 && !watch.NamesWorkloadAPI(pod, port) {
 			lines = append(lines, fmt.Sprintf("pod %s/%s will get no SVID at the address in ConfigMap %s; set %s in its env",
-				pod.Namespace, pod.Name, used[at], k8s.SPIFFESocketVariable))
+				pod.Namespace, pod.Name, used[at], watch.SPIFFESocketVariable))
 		}
 	}
 	return lines

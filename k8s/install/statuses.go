@@ -13,9 +13,9 @@ import (
 	"k8s.io/client-go/dynamic"
 
 	"causeway/internal/kinds"
-	"causeway/k8s"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/internal/peerings"
+	"causeway/k8s/watch"
 	"causeway/lb/gateway"
 )
 
@@ -80,7 +80,7 @@ func removeOwnStatus(o *unstructured.Unstructured) (changed bool) {
 }
 
 func isOwnCondition(o *unstructured.Unstructured, kind string) bool {
-	if strings.HasPrefix(kind, "causeway.io/") || strings.HasPrefix(kind, k8s.SharedCondition) || kind == k8s.KeysCondition {
+	if strings.HasPrefix(kind, "causeway.io/") || strings.HasPrefix(kind, watch.SharedCondition) || kind == watch.KeysCondition {
 		return true
 	}
 	if ours, others := statusManagers(o, "f:conditions", fmt.Sprintf(`k:{"type":%q}`, kind)); ours || others {

@@ -7,7 +7,7 @@ import (
 	rbacv1 "k8s.io/api/rbac/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 
-	"causeway/k8s"
+	"causeway/k8s/boot"
 	"causeway/k8s/newnodes"
 )
 
@@ -22,16 +22,16 @@ const (
 // startupTolerations are for the pods that agents wait for. They use the host
 // network, so no pod policy applies to them.
 var startupTolerations = []corev1.Toleration{
-	{Key: k8s.TaintNotReady, Operator: corev1.TolerationOpExists},
-	{Key: k8s.TaintNotReadyAutoscaler, Operator: corev1.TolerationOpExists},
-	{Key: k8s.TaintCiliumNotReady, Operator: corev1.TolerationOpExists},
+	{Key: boot.TaintNotReady, Operator: corev1.TolerationOpExists},
+	{Key: boot.TaintNotReadyAutoscaler, Operator: corev1.TolerationOpExists},
+	{Key: boot.TaintCiliumNotReady, Operator: corev1.TolerationOpExists},
 }
 
 // taintObjects returns the agents' permission to patch Nodes, after the admission
 // policy that limits it to removing the startup taints of their own. A cluster
 // that is too old for the policy gets none of them; see isAdmission.
 func (v scope) taintObjects() []runtime.Object {
-	keys := list([]string{k8s.TaintNotReady, k8s.TaintNotReadyAutoscaler, k8s.TaintCiliumNotReady})
+	keys := list([]string{boot.TaintNotReady, boot.TaintNotReadyAutoscaler, boot.TaintCiliumNotReady})
 	policy := admissionObject("ValidatingAdmissionPolicy", taintName, map[string]any{
 		"failurePolicy":    "Fail",
 		"matchConstraints": matchNodes("UPDATE"),

@@ -14,7 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"causeway/internal/dev/testenv"
-	"causeway/k8s"
+	"causeway/k8s/boot"
 	"causeway/k8s/newnodes"
 	"causeway/k8s/objects"
 )
@@ -25,7 +25,7 @@ func TestOwnPodsTolerateStartupTaints(t *testing.T) {
 		"etcd": v.store().Spec.Template.Spec.Tolerations, "controller": v.controller().Spec.Template.Spec.Tolerations,
 		"Jobs": v.unprivilegedPod("job", nil).Tolerations,
 	} {
-		for _, key := range []string{k8s.TaintNotReady, k8s.TaintNotReadyAutoscaler, k8s.TaintCiliumNotReady} {
+		for _, key := range []string{boot.TaintNotReady, boot.TaintNotReadyAutoscaler, boot.TaintCiliumNotReady} {
 			node := &corev1.Node{Spec: corev1.NodeSpec{Taints: []corev1.Taint{{Key: key, Effect: corev1.TaintEffectNoExecute}}}}
 			if _, left := (Workload{Tolerations: tolerations}).admits(node); len(left) > 0 {
 				t.Errorf("%s: %v is not tolerated", name, left)
@@ -50,7 +50,7 @@ func TestAgentRemovesOnlyItsOwnStartupTaint(t *testing.T) {
 	taint := func(key string) corev1.Taint { return corev1.Taint{Key: key, Effect: corev1.TaintEffectNoSchedule} }
 	for _, name := range []string{"own", "other"} {
 		node := &corev1.Node{Name: name, Labels: map[string]string{"a": "b"}}
-		node.Spec.Taints = []corev1.Taint{taint("dedicated"), taint(k8s.TaintNotReady), taint(k8s.TaintCiliumNotReady)}
+		node.Spec.Taints = []corev1.Taint{taint("dedicated"), taint(boot.TaintNotReady), taint(boot.TaintCiliumNotReady)}
 		if _, err := c.CoreV1().Nodes().Create(ctx, node, metav1.CreateOptions{}); err != nil {
 			t.Fatal(err)
 		}

@@ -18,7 +18,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation/field"
 
 	"causeway/internal/installopt"
-	"causeway/k8s"
+	"causeway/k8s/watch"
 	"causeway/tunnel/transit"
 )
 
@@ -88,7 +88,7 @@ func (o *Options) transitObjects() []runtime.Object {
 // endpoints, which stay while an agent restarts, as the relay does.
 func (v values) transitObjects(t Transit) []runtime.Object {
 	service := &corev1.Service{
-		ObjectMeta: v.meta(k8s.TransitService, transitComponent), Spec: corev1.ServiceSpec{Type: t.Service},
+		ObjectMeta: v.meta(watch.TransitService, transitComponent), Spec: corev1.ServiceSpec{Type: t.Service},
 	}
 	service.Annotations = t.Annotations
 	// A load balancer then checks which nodes to use. A node port must work on all.
@@ -107,12 +107,12 @@ func (v values) transitObjects(t Transit) []runtime.Object {
 		service.Spec.Ports = append(service.Spec.Ports, port)
 	}
 	return []runtime.Object{
-		&rbacv1.Role{ObjectMeta: v.meta(k8s.TransitService, transitComponent), Rules: []rbacv1.PolicyRule{
-			named(rule("discovery.k8s.io", []string{"endpointslices"}, "create", "patch"), k8s.TransitService),
+		&rbacv1.Role{ObjectMeta: v.meta(watch.TransitService, transitComponent), Rules: []rbacv1.PolicyRule{
+			named(rule("discovery.k8s.io", []string{"endpointslices"}, "create", "patch"), watch.TransitService),
 		}},
 		&rbacv1.RoleBinding{
-			ObjectMeta: v.meta(k8s.TransitService, transitComponent),
-			RoleRef:    rbacv1.RoleRef{APIGroup: rbacv1.GroupName, Kind: "Role", Name: k8s.TransitService},
+			ObjectMeta: v.meta(watch.TransitService, transitComponent),
+			RoleRef:    rbacv1.RoleRef{APIGroup: rbacv1.GroupName, Kind: "Role", Name: watch.TransitService},
 			Subjects: []rbacv1.Subject{
 				{Kind: rbacv1.ServiceAccountKind, Name: ControllerName, Namespace: v.namespace},
 			},

@@ -7,12 +7,12 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 
-	"causeway/k8s"
+	"causeway/k8s/boot"
 )
 
 // Taint is the controller's. Its value tells it from one that a node pool sets. Agents
 // remove it by its key, as do those of 0.6.0 after a rollback.
-var Taint = corev1.Taint{Key: k8s.TaintNotReadyAutoscaler, Value: "new-node", Effect: corev1.TaintEffectNoSchedule}
+var Taint = corev1.Taint{Key: boot.TaintNotReadyAutoscaler, Value: "new-node", Effect: corev1.TaintEffectNoSchedule}
 
 const (
 	// newFor is how long after its creation a Node counts as new.
@@ -69,7 +69,7 @@ const (
 
 // decide records a Node's state, and returns what to do with its taint.
 func (h *history) decide(node *corev1.Node, agent agentState, c cluster, now time.Time) action {
-	isTainted := hasTaint(node, k8s.TaintNotReady) || hasTaint(node, k8s.TaintNotReadyAutoscaler)
+	isTainted := hasTaint(node, boot.TaintNotReady) || hasTaint(node, boot.TaintNotReadyAutoscaler)
 	h.settled = h.settled || isTainted || agent >= agentExited
 	h.wasReady = h.wasReady || isReady(node)
 	h.wasOpen = h.wasOpen || (isReady(node) && !hasTaint(node, corev1.TaintNodeNotReady))

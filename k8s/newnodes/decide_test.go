@@ -8,7 +8,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"causeway/k8s"
+	"causeway/k8s/boot"
 )
 
 func TestDecide(t *testing.T) {
@@ -26,7 +26,7 @@ func TestDecide(t *testing.T) {
 		want      action
 	}
 	ours := []corev1.Taint{Taint}
-	pools := []corev1.Taint{{Key: k8s.TaintNotReadyAutoscaler, Value: "true", Effect: corev1.TaintEffectNoSchedule}}
+	pools := []corev1.Taint{{Key: boot.TaintNotReadyAutoscaler, Value: "true", Effect: corev1.TaintEffectNoSchedule}}
 	notReady := []corev1.Taint{{Key: corev1.TaintNodeNotReady, Effect: corev1.TaintEffectNoSchedule}}
 
 	for name, steps := range map[string][]step{

@@ -26,6 +26,7 @@ import (
 
 	"causeway/internal/wait"
 	"causeway/k8s"
+	"causeway/k8s/boot"
 	"causeway/k8s/internal/watch"
 	"causeway/k8s/objects"
 )
@@ -188,7 +189,7 @@ func (t *Tainter) apply(ctx context.Context, node *corev1.Node, todo action) boo
 		done = "removed the startup taint, because the node has no agent or does not become ready"
 	}
 
-	err := k8s.SetTaints(ctx, t.core, node, taints)
+	err := boot.SetTaints(ctx, t.core, node, taints)
 	switch {
 	case err == nil:
 		t.histories[node.UID].settled = true

@@ -9,7 +9,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/client-go/rest"
 
-	"causeway/k8s"
+	"causeway/k8s/boot"
 )
 
 // RemoveAll removes [Taint] from all Nodes, for when no Tainter will run again, and
@@ -26,7 +26,7 @@ func RemoveAll(ctx context.Context, core rest.Interface) (untainted []string, er
 			if !slices.ContainsFunc(node.Spec.Taints, isOurs) {
 				continue
 			}
-			err := k8s.SetTaints(ctx, core, &node, withoutOurs(&node))
+			err := boot.SetTaints(ctx, core, &node, withoutOurs(&node))
 			switch {
 			case err == nil:
 				untainted = append(untainted, node.Name)

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"causeway/internal/dev/testenv"
-	"causeway/k8s"
+	"causeway/k8s/boot"
 	"causeway/k8s/install"
 	"causeway/testbed"
 )
@@ -130,7 +130,7 @@ func TestKubernetesBootsFromEmptyNodes(t *testing.T) {
 	tainted := func(key string) testbed.NodeOptions {
 		return testbed.NodeOptions{Taints: []testbed.Taint{{Key: key, Effect: "NoExecute"}}}
 	}
-	old, err := k.bed.Nodes().Replace(t.Context(), "east", "node1", tainted(k8s.TaintNotReady))
+	old, err := k.bed.Nodes().Replace(t.Context(), "east", "node1", tainted(boot.TaintNotReady))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -142,7 +142,7 @@ func TestKubernetesBootsFromEmptyNodes(t *testing.T) {
 	own("wait", "--for=delete", "pod/"+install.StoreName+"-0", inTime)
 	run("novel", "novel", old)
 	run("novel-denied", "also-denied", old)
-	empty, err := k.bed.Nodes().Add(t.Context(), "east", tainted(k8s.TaintCiliumNotReady))
+	empty, err := k.bed.Nodes().Add(t.Context(), "east", tainted(boot.TaintCiliumNotReady))
 	if err != nil {
 		t.Fatal(err)
 	}

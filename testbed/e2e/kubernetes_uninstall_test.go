@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"causeway/internal/dev/testenv"
-	"causeway/k8s"
+	"causeway/k8s/boot"
 	"causeway/k8s/install"
 	"causeway/testbed"
 	"causeway/testbed/internal/plan"
@@ -98,7 +98,7 @@ func TestKubernetesHelmUninstallCleansNodes(t *testing.T) {
 	}
 
 	t.Log("an install fails, because Calico has the agents' VXLAN port")
-	k.kubectl("taint", "node", "node2", k8s.TaintNotReady+":NoSchedule")
+	k.kubectl("taint", "node", "node2", boot.TaintNotReady+":NoSchedule")
 	helm3 := k.helm(3, "east")
 	helm4 := k.helm(4, "east")
 	failed := make(chan error, 1)

@@ -11,7 +11,7 @@ import (
 	"causeway/tunnel/internal/xtables"
 )
 
-// The rules of forward.go cannot be added to iptables-legacy, where a change replaces the
+// The rules of forwardchains.go cannot be added to iptables-legacy, where a change replaces the
 // whole table and would race with kube-proxy. Its DROP policy is reported instead.
 
 // legacyInterval is how long a result is reused, because a check copies the whole table.

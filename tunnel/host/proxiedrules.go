@@ -16,7 +16,7 @@ import (
 
 // proxiedTable exempts the cluster IPs of L7 Services from conntrack. kube-proxy, or the
 // rules that it has left behind, would otherwise take their connections before the proxy.
-// The rules of served.go are not enough, because kube-proxy also rejects new connections
+// The rules of servedrules.go are not enough, because kube-proxy also rejects new connections
 // to a Service that has only remote backends.
 const proxiedTable = "causeway-l7"
 

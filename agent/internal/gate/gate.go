@@ -15,13 +15,13 @@ import (
 	"sync"
 	"time"
 
-	"causeway/k8s"
+	"causeway/k8s/boot"
 	"causeway/policy"
 )
 
 // Cluster reads from the API server. It is implemented by k8s.Boot.
 type Cluster interface {
-	Pod(ctx context.Context, namespace, name, uid string) (k8s.BootPod, error)
+	Pod(ctx context.Context, namespace, name, uid string) (boot.BootPod, error)
 	HasPolicies(ctx context.Context) (bool, error)
 	Shared(ctx context.Context) (bool, error)
 }
@@ -113,7 +113,7 @@ func (g *Gate) Admit(ctx context.Context, namespace, name, uid string, shared bo
 }
 
 // mustWait returns why a pod may not start unattached, or nil.
-func mustWait(pod k8s.BootPod, shared, exposed bool) error {
+func mustWait(pod boot.BootPod, shared, exposed bool) error {
 	switch {
 	case pod.Essential:
 		return nil

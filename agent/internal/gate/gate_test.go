@@ -12,7 +12,7 @@ import (
 	"sync"
 	"testing"
 
-	"causeway/k8s"
+	"causeway/k8s/boot"
 	"causeway/observe/api"
 	"causeway/policy"
 )
@@ -20,17 +20,17 @@ import (
 func TestWhichPodsWait(t *testing.T) {
 	const policy = "CiliumNetworkPolicy deny"
 	for _, tc := range []struct {
-		pod                    k8s.BootPod
+		pod                    boot.BootPod
 		shared, exposed, waits bool
 	}{
 		{},
-		{pod: k8s.BootPod{Selected: policy}, waits: true},
+		{pod: boot.BootPod{Selected: policy}, waits: true},
 		{shared: true, waits: true},
 		{exposed: true, waits: true},
-		{pod: k8s.BootPod{System: true}, exposed: true},
-		{pod: k8s.BootPod{System: true}, shared: true, waits: true},
-		{pod: k8s.BootPod{System: true, Selected: policy}, waits: true},
-		{pod: k8s.BootPod{Essential: true, Selected: policy}, shared: true, exposed: true},
+		{pod: boot.BootPod{System: true}, exposed: true},
+		{pod: boot.BootPod{System: true}, shared: true, waits: true},
+		{pod: boot.BootPod{System: true, Selected: policy}, waits: true},
+		{pod: boot.BootPod{Essential: true, Selected: policy}, shared: true, exposed: true},
 	} {
 		if err := mustWait(tc.pod, tc.shared, tc.exposed); (err != nil) != tc.waits {
 			t.Errorf("%+v: %v", tc, err)
@@ -41,16 +41,16 @@ func TestWhichPodsWait(t *testing.T) {
 // cluster has a policy that selects the pod "denied". It cannot read "unknown".
 type cluster struct{ policies bool }
 
-func (cluster) Pod(_ context.Context, _, name, _ string) (k8s.BootPod, error) {
+func (cluster) Pod(_ context.Context, _, name, _ string) (boot.BootPod, error) {
 	switch name {
 	case "denied":
-		return k8s.BootPod{Selected: "CiliumNetworkPolicy deny"}, nil
+		return boot.BootPod{Selected: "CiliumNetworkPolicy deny"}, nil
 	case "essential":
-		return k8s.BootPod{Essential: true}, nil
+		return boot.BootPod{Essential: true}, nil
 	case "unknown":
-		return k8s.BootPod{}, errors.New("connection refused")
+		return boot.BootPod{}, errors.New("connection refused")
 	}
-	return k8s.BootPod{}, nil
+	return boot.BootPod{}, nil
 }
 
 func (c cluster) HasPolicies(context.Context) (bool, error) { return c.policies, nil }

@@ -12,7 +12,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"causeway/k8s"
+	"causeway/k8s/watch"
 )
 
 // proxyModeURL is where kube-proxy reports its mode by default.
@@ -25,7 +25,7 @@ const kubeProxyPatience = time.Minute
 // Waiting for a port to be taken would not do, because either may start first.
 type KubeProxy struct {
 	// findPod is valid once listed is closed.
-	findPod func() (pod k8s.KubeProxyPod, changed <-chan struct{})
+	findPod func() (pod watch.KubeProxyPod, changed <-chan struct{})
 	listed  <-chan struct{}
 	// modeURL reveals a kube-proxy that is not a pod, as in k3s.
 	modeURL  string
@@ -40,9 +40,9 @@ type KubeProxy struct {
 }
 
 // NewKubeProxy returns a KubeProxy. saved holds the previous agent's responses.
-func NewKubeProxy(source *k8s.Source, saved *Answers, log *slog.Logger) *KubeProxy {
+func NewKubeProxy(source *watch.Source, saved *Answers, log *slog.Logger) *KubeProxy {
 	return &KubeProxy{
-		findPod: func() (k8s.KubeProxyPod, <-chan struct{}) { return k8s.FindKubeProxy(source) },
+		findPod: func() (watch.KubeProxyPod, <-chan struct{}) { return watch.FindKubeProxy(source) },
 		listed:  source.PodsListed(), modeURL: proxyModeURL, interval: healthCheckRetry,
 		resumes: len(saved.all()) > 0, log: log,
 	}

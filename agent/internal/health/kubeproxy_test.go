@@ -12,7 +12,7 @@ import (
 
 	"causeway/clustermesh/table/tabletest"
 	"causeway/internal/dev/testenv"
-	"causeway/k8s"
+	"causeway/k8s/watch"
 )
 
 func TestPortsAreLeftToKubeProxy(t *testing.T) {
@@ -27,9 +27,9 @@ func TestPortsAreLeftToKubeProxy(t *testing.T) {
 	listed := make(chan struct{})
 	k := &KubeProxy{
 		listed: listed, modeURL: metrics.URL, interval: time.Millisecond, log: slog.New(slog.DiscardHandler),
-		findPod: func() (k8s.KubeProxyPod, <-chan struct{}) {
+		findPod: func() (watch.KubeProxyPod, <-chan struct{}) {
 			polls.Add(1)
-			return k8s.KubeProxyPod{Exists: pod.Load()}, nil
+			return watch.KubeProxyPod{Exists: pod.Load()}, nil
 		},
 	}
 	serve := func(ctx context.Context) error {

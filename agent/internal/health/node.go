@@ -15,7 +15,7 @@ import (
 
 	"causeway/clustermesh/table"
 	"causeway/internal/wait"
-	"causeway/k8s"
+	"causeway/k8s/watch"
 )
 
 const (
@@ -37,7 +37,7 @@ type Node struct {
 	// synced is closed when the tables have all services. node returns the
 	// node's state in Kubernetes.
 	synced <-chan struct{}
-	node   func() (k8s.OwnNode, bool)
+	node   func() (watch.OwnNode, bool)
 	saved  *Answers
 	log    *slog.Logger
 
@@ -46,7 +46,7 @@ type Node struct {
 }
 
 // NewNode returns a node health server for the given address.
-func NewNode(address string, tables *table.Tables, source *k8s.Source, saved *Answers, log *slog.Logger) *Node {
+func NewNode(address string, tables *table.Tables, source *watch.Source, saved *Answers, log *slog.Logger) *Node {
 	return &Node{
 		address: address, tables: tables, synced: source.Synced(), node: source.OwnNode, saved: saved, log: log,
 	}

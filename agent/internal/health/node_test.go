@@ -13,7 +13,7 @@ import (
 
 	"causeway/clustermesh/table"
 	"causeway/clustermesh/table/tabletest"
-	"causeway/k8s"
+	"causeway/k8s/watch"
 	"causeway/lb"
 )
 
@@ -21,10 +21,10 @@ import (
 func TestProxyHealth(t *testing.T) {
 	tables := tabletest.New(t)
 	synced := make(chan struct{})
-	node := k8s.OwnNode{}
+	node := watch.OwnNode{}
 	known := false
 	last := ReadAnswers(filepath.Join(t.TempDir(), "agent.sock"), slog.New(slog.DiscardHandler))
-	p := &Node{tables: tables, synced: synced, saved: last, node: func() (k8s.OwnNode, bool) { return node, known }}
+	p := &Node{tables: tables, synced: synced, saved: last, node: func() (watch.OwnNode, bool) { return node, known }}
 	pending := table.NewRow(lb.Frontend{})
 	for _, step := range []struct {
 		name           string
@@ -39,7 +39,7 @@ func TestProxyHealth(t *testing.T) {
 			close(synced)
 		}, 200, 200},
 		{"the node is to be deleted", func() { node.Leaving = true }, 503, 200},
-		{"it has no Node any more", func() { node = k8s.OwnNode{} }, 503, 200},
+		{"it has no Node any more", func() { node = watch.OwnNode{} }, 503, 200},
 		{"a change waits for the kernel", func() { node.There = true; tabletest.Put(t, tables, tables.Frontends, pending.Object) }, 200, 200},
 		{"for too long", func() {
 			txn := tables.DB.WriteTxn(tables.Frontends)

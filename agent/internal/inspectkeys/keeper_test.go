@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"causeway/internal/dev/testenv/bubble"
-	"causeway/kvstore/etcd"
 	"causeway/kvstore/fake"
 	"causeway/policy"
 	"causeway/policy/inspection"

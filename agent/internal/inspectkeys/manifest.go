@@ -10,7 +10,7 @@ import (
 	"slices"
 	"sync"
 
-	"causeway/k8s"
+	"causeway/k8s/manifest"
 	"causeway/policy"
 	"causeway/policy/inspection"
 )
@@ -45,7 +45,7 @@ type head struct {
 // manifest of the other objects, or nil if there are only those. namespace acts
 // like kubectl's --namespace, and may be empty.
 func Split(data []byte, namespace string) (objects []Object, rest []byte, err error) {
-	texts, err := k8s.SplitManifest(data)
+	texts, err := manifest.SplitManifest(data)
 	if err != nil {
 		return nil, nil, err
 	}

@@ -15,7 +15,7 @@ import (
 	"causeway/clustermesh/table/tabletest"
 	"causeway/datapath"
 	"causeway/identity"
-	"causeway/k8s"
+	"causeway/k8s/watch"
 )
 
 // otherPlugin is a CNI plugin that creates its own veths, with the address in
@@ -142,9 +142,9 @@ func testFoundPods(t *testing.T) {
 		shell(t, netns, "ip link set net1 up; ip address add "+address+"/24 dev net1")
 		return netns
 	}
-	runs := func(name, address string) k8s.RunningPod {
+	runs := func(name, address string) watch.RunningPod {
 		n.source.set("default/"+name, "uid-"+name, identity.Labels{"app": "shop"})
-		return k8s.RunningPod{
+		return watch.RunningPod{
 			Namespace: "default", Name: name, UID: "uid-" + name, Addresses: []netip.Addr{netip.MustParseAddr(address)},
 		}
 	}

@@ -29,8 +29,8 @@ import (
 	"causeway/clustermesh/table/tabletest"
 	"causeway/datapath"
 	"causeway/identity"
-	"causeway/k8s"
 	"causeway/k8s/cni"
+	"causeway/k8s/watch"
 	"causeway/kvstore/fake"
 	"causeway/observe/api"
 )
@@ -160,12 +160,12 @@ type fakePods struct {
 	// asked, if set, is called before each response.
 	asked func(id string)
 	// running holds the running pods, and changed is closed when they change.
-	running []k8s.RunningPod
+	running []watch.RunningPod
 	changed chan struct{}
 }
 
 // run sets the running pods.
-func (f *fakePods) run(pods ...k8s.RunningPod) {
+func (f *fakePods) run(pods ...watch.RunningPod) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.running = pods
@@ -173,13 +173,13 @@ func (f *fakePods) run(pods ...k8s.RunningPod) {
 	f.changed = make(chan struct{})
 }
 
-func (f *fakePods) RunningPods() ([]k8s.RunningPod, <-chan struct{}) {
+func (f *fakePods) RunningPods() ([]watch.RunningPod, <-chan struct{}) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return slices.Clone(f.running), f.changed
 }
 
-func (f *fakePods) HostPortPods() ([]k8s.RunningPod, <-chan struct{}) { return f.RunningPods() }
+func (f *fakePods) HostPortPods() ([]watch.RunningPod, <-chan struct{}) { return f.RunningPods() }
 
 func (f *fakePods) PodsListed() <-chan struct{} { return nil }
 

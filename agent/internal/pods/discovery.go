@@ -13,7 +13,7 @@ import (
 
 	"causeway/datapath"
 	"causeway/identity"
-	"causeway/k8s"
+	"causeway/k8s/watch"
 	"causeway/observe/api"
 )
 
@@ -78,7 +78,7 @@ func (d *discovery) run(ctx context.Context) error {
 			d.log.Warn("failed to remove deleted pods; will retry", "error", err)
 		}
 		missing := d.registry.notConnected(running)
-		due := slices.DeleteFunc(slices.Clone(missing), func(pod k8s.RunningPod) bool {
+		due := slices.DeleteFunc(slices.Clone(missing), func(pod watch.RunningPod) bool {
 			return !before[pod.UID] && !d.outsideChain
 		})
 		due, failed := d.withoutBlocked(ctx, due)
@@ -113,7 +113,7 @@ func (d *discovery) run(ctx context.Context) error {
 // notConnected returns the pods without an endpoint. It omits terminating pods,
 // which are about to lose their interface, and pods whose address an endpoint
 // has, which are gone.
-func (r *registry) notConnected(running []k8s.RunningPod) (missing []k8s.RunningPod) {
+func (r *registry) notConnected(running []watch.RunningPod) (missing []watch.RunningPod) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, pod := range running {
@@ -128,11 +128,11 @@ func (r *registry) notConnected(running []k8s.RunningPod) (missing []k8s.Running
 // withoutBlocked separates the pods that cannot get an identity until etcd returns.
 // Their requests would each time out, and delay the other pods.
 func (d *discovery) withoutBlocked(
-	ctx context.Context, pods []k8s.RunningPod,
-) (rest []k8s.RunningPod, blocked map[string]error) {
+	ctx context.Context, pods []watch.RunningPod,
+) (rest []watch.RunningPod, blocked map[string]error) {
 	identities := d.registry.identities
 	blocked = map[string]error{}
-	return slices.DeleteFunc(pods, func(pod k8s.RunningPod) bool {
+	return slices.DeleteFunc(pods, func(pod watch.RunningPod) bool {
 		if !identities.isAway() {
 			return false
 		}
@@ -146,7 +146,7 @@ func (d *discovery) withoutBlocked(
 }
 
 // connectAll connects pods, and returns the errors by endpoint ID.
-func (d *discovery) connectAll(ctx context.Context, pods []k8s.RunningPod) map[string]error {
+func (d *discovery) connectAll(ctx context.Context, pods []watch.RunningPod) map[string]error {
 	failed := map[string]error{}
 	if len(pods) == 0 {
 		return failed
@@ -181,7 +181,7 @@ func (d *discovery) connectAll(ctx context.Context, pods []k8s.RunningPod) map[s
 
 // addDiscovered connects a running pod that another plugin has set up and no
 // container runtime adds.
-func (d *discovery) addDiscovered(ctx context.Context, pod k8s.RunningPod, at datapath.PodPlace) error {
+func (d *discovery) addDiscovered(ctx context.Context, pod watch.RunningPod, at datapath.PodPlace) error {
 	ep, err := checkEndpoint(api.EndpointRequest{
 		Namespace: pod.Namespace, Name: pod.Name, UID: pod.UID, Sandbox: identity.FoundSandbox(pod.UID),
 		NetNS: at.NetNS, Interface: at.Interface, Addresses: pod.Addresses,
@@ -214,7 +214,7 @@ func (r *registry) attachIfUnused(ep identity.Endpoint) (identity.Endpoint, erro
 
 // removeGone removes discovered pods whose interfaces are gone, which their
 // container runtime may not report, or whose addresses have changed.
-func (d *discovery) removeGone(ctx context.Context, running []k8s.RunningPod) error {
+func (d *discovery) removeGone(ctx context.Context, running []watch.RunningPod) error {
 	found := slices.DeleteFunc(d.registry.list(), func(ep identity.Endpoint) bool { return !ep.Found() })
 	var errs []error
 	for _, ep := range found {
@@ -229,8 +229,8 @@ func (d *discovery) removeGone(ctx context.Context, running []k8s.RunningPod) er
 
 // hasMoved reports whether Kubernetes has another pod under the endpoint's name,
 // or the same pod at another address.
-func hasMoved(ep identity.Endpoint, running []k8s.RunningPod) bool {
-	return slices.ContainsFunc(running, func(pod k8s.RunningPod) bool {
+func hasMoved(ep identity.Endpoint, running []watch.RunningPod) bool {
+	return slices.ContainsFunc(running, func(pod watch.RunningPod) bool {
 		return pod.Namespace == ep.Namespace && pod.Name == ep.Name &&
 			(!pod.HasUID(ep.UID) || !slices.Contains(pod.Addresses, ep.Address))
 	})

@@ -11,12 +11,12 @@ import (
 
 	"causeway/clustermesh/table/tabletest"
 	"causeway/identity"
-	"causeway/k8s"
+	"causeway/k8s/watch"
 )
 
 func TestStaticPodStaysAttachedUnderEitherUID(t *testing.T) {
 	address := netip.MustParseAddr("10.1.0.7")
-	running := []k8s.RunningPod{{Name: "web", UID: "hash", MirrorUID: "mirror", Addresses: []netip.Addr{address}}}
+	running := []watch.RunningPod{{Name: "web", UID: "hash", MirrorUID: "mirror", Addresses: []netip.Addr{address}}}
 
 	for uid, want := range map[string]bool{"hash": false, "mirror": false, "other": true} {
 		if got := hasMoved(identity.Endpoint{Name: "web", UID: uid, Address: address}, running); got != want {

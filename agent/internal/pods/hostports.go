@@ -9,7 +9,7 @@ import (
 
 	"causeway/clustermesh/table"
 	"causeway/identity"
-	"causeway/k8s"
+	"causeway/k8s/watch"
 	"causeway/lb"
 )
 
@@ -29,7 +29,7 @@ type hostPorts struct {
 	// current holds the slice of each existing service.
 	current map[lb.Name]lb.Slice
 	// served holds the pods of those services.
-	served []k8s.RunningPod
+	served []watch.RunningPod
 	// complete is closed when the tables have the host ports of all pods that
 	// existed at startup.
 	complete chan struct{}
@@ -43,7 +43,7 @@ func newHostPorts(tables *table.Tables, source kubernetes, node identity.Node) *
 }
 
 // hostPortService returns the name of a pod's service.
-func hostPortService(p k8s.RunningPod) lb.Name {
+func hostPortService(p watch.RunningPod) lb.Name {
 	return lb.Name{Namespace: p.Namespace, Name: lb.HostPortsPrefix + p.Name}
 }
 
@@ -75,11 +75,11 @@ func (h *hostPorts) Run(ctx context.Context) error {
 
 // unmirrored returns the static pods that keep their host ports while the kubelet
 // recreates their mirror pods. The channel is closed when one may have stopped.
-func (h *hostPorts) unmirrored(running []k8s.RunningPod) (pods []k8s.RunningPod, changed <-chan struct{}) {
+func (h *hostPorts) unmirrored(running []watch.RunningPod) (pods []watch.RunningPod, changed <-chan struct{}) {
 	endpoints := h.tables.Endpoints
 	read := h.tables.DB.ReadTxn()
 	for _, pod := range h.served {
-		replaces := func(p k8s.RunningPod) bool {
+		replaces := func(p watch.RunningPod) bool {
 			return p.Namespace == pod.Namespace && p.Name == pod.Name && len(p.Addresses) > 0
 		}
 		if !pod.Static() || slices.ContainsFunc(running, replaces) {
@@ -97,8 +97,8 @@ func (h *hostPorts) unmirrored(running []k8s.RunningPod) (pods []k8s.RunningPod,
 	return pods, changed
 }
 
-func (h *hostPorts) reconcile(running []k8s.RunningPod) error {
-	running = slices.DeleteFunc(running, func(p k8s.RunningPod) bool { return h.chained || len(p.HostPorts) == 0 })
+func (h *hostPorts) reconcile(running []watch.RunningPod) error {
+	running = slices.DeleteFunc(running, func(p watch.RunningPod) bool { return h.chained || len(p.HostPorts) == 0 })
 	if len(running) == 0 && len(h.current) == 0 {
 		return nil // as on most nodes
 	}
@@ -133,7 +133,7 @@ func (h *hostPorts) reconcile(running []k8s.RunningPod) error {
 }
 
 // rows returns the service of a pod, and its only slice.
-func (h *hostPorts) rows(p k8s.RunningPod) (lb.Service, lb.Slice) {
+func (h *hostPorts) rows(p watch.RunningPod) (lb.Service, lb.Slice) {
 	service := lb.Service{
 		Cluster: h.cluster, ClusterID: h.clusterID, Name: hostPortService(p), Affinity: lb.AffinityNone,
 		ExternalLocal: true,
@@ -158,7 +158,7 @@ func (h *hostPorts) rows(p k8s.RunningPod) (lb.Service, lb.Slice) {
 
 // hostAddress returns the lb.ServicePort.NodeAddress of a host port. Without a
 // hostIP, the port is open only in the IP families that the pod has, or may get.
-func hostAddress(p k8s.RunningPod, port k8s.HostPort) netip.Addr {
+func hostAddress(p watch.RunningPod, port watch.HostPort) netip.Addr {
 	switch {
 	case port.Address.IsValid(), len(p.Addresses) == 0:
 		return port.Address

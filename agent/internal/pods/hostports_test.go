@@ -8,12 +8,12 @@ import (
 	"causeway/identity"
 	"causeway/internal/l4"
 	"causeway/internal/wait"
-	"causeway/k8s"
+	"causeway/k8s/watch"
 )
 
-func podWithHostPort(uid string, addresses ...string) k8s.RunningPod {
-	pod := k8s.RunningPod{
-		Namespace: "shop", Name: "web", UID: uid, HostPorts: []k8s.HostPort{{Port: 80, Target: 8080, Protocol: l4.TCP}},
+func podWithHostPort(uid string, addresses ...string) watch.RunningPod {
+	pod := watch.RunningPod{
+		Namespace: "shop", Name: "web", UID: uid, HostPorts: []watch.HostPort{{Port: 80, Target: 8080, Protocol: l4.TCP}},
 	}
 	for _, a := range addresses {
 		pod.Addresses = append(pod.Addresses, netip.MustParseAddr(a))
@@ -22,7 +22,7 @@ func podWithHostPort(uid string, addresses ...string) k8s.RunningPod {
 }
 
 func TestHostPortsUseThePodsFamilies(t *testing.T) {
-	for want, pod := range map[netip.Addr]k8s.RunningPod{
+	for want, pod := range map[netip.Addr]watch.RunningPod{
 		netip.IPv4Unspecified(): podWithHostPort("", "10.1.1.7"),
 		netip.IPv6Unspecified(): podWithHostPort("", "fd00::7"),
 		{}:                      podWithHostPort("", "10.1.1.7", "fd00::7"),
@@ -44,11 +44,11 @@ func TestHostPortsOutliveAMirrorPod(t *testing.T) {
 	pod := podWithHostPort("0b7d3c1e52aa4f0e9c117e2d8a9b6f40", "10.1.1.7")
 	ep := identity.Endpoint{Namespace: pod.Namespace, Name: pod.Name, UID: pod.UID, Address: pod.Addresses[0]}
 	tabletest.Put(t, tables, tables.Endpoints, ep)
-	if err := h.reconcile([]k8s.RunningPod{pod}); err != nil {
+	if err := h.reconcile([]watch.RunningPod{pod}); err != nil {
 		t.Fatal(err)
 	}
 
-	if kept, _ := h.unmirrored([]k8s.RunningPod{pod}); len(kept) != 0 {
+	if kept, _ := h.unmirrored([]watch.RunningPod{pod}); len(kept) != 0 {
 		t.Errorf("with its mirror pod, it is served twice: %v", kept)
 	}
 	kept, changed := h.unmirrored(nil)

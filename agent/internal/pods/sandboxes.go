@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"causeway/identity"
-	"causeway/k8s"
+	"causeway/k8s/watch"
 	"causeway/observe/api"
 )
 
@@ -22,9 +22,9 @@ type kubernetes interface {
 	PodLabels(ctx context.Context, namespace, name, uid string) (identity.Labels, error)
 	// RunningPods returns the running pods that do not use the host network, and
 	// a channel that is closed when the list may have changed.
-	RunningPods() ([]k8s.RunningPod, <-chan struct{})
+	RunningPods() ([]watch.RunningPod, <-chan struct{})
 	// HostPortPods is like RunningPods, for the pods with host ports. They may lack addresses.
-	HostPortPods() ([]k8s.RunningPod, <-chan struct{})
+	HostPortPods() ([]watch.RunningPod, <-chan struct{})
 	// PodsListed returns a channel that is closed after the initial pod list.
 	PodsListed() <-chan struct{}
 }

@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"causeway/agent/internal/inspectkeys"
-	"causeway/k8s"
+	"causeway/k8s/manifest"
 	"causeway/observe/api"
 	"causeway/policy"
 )
@@ -48,7 +48,7 @@ func (p *Policies) readFile(r *http.Request) (documents []policy.Document, keys 
 	namespace := r.URL.Query().Get("namespace")
 	keys, data, err = inspectkeys.Split(data, namespace)
 	if err == nil && (keys == nil || data != nil) {
-		documents, err = k8s.ParsePolicies(p.cfg.Node.Cluster, namespace, data)
+		documents, err = manifest.ParsePolicies(p.cfg.Node.Cluster, namespace, data)
 	}
 	if err != nil {
 		return nil, nil, api.Invalid("%w", err)

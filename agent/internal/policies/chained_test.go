@@ -6,7 +6,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"causeway/k8s"
+	"causeway/k8s/watch"
 	"causeway/policy"
 )
 
@@ -18,7 +18,7 @@ func TestPolicyThatCiliumIgnoresSaysSo(t *testing.T) {
 		},
 	} {
 		for _, value := range []string{"", "true"} {
-			mode := k8s.CiliumPolicyMode("kube-system", map[string]string{setting: value}, corev1.PodSpec{})
+			mode := watch.CiliumPolicyMode("kube-system", map[string]string{setting: value}, corev1.PodSpec{})
 			got := strings.Join(ciliumPrimary.warnings(p, mode), "; ")
 
 			says := strings.HasPrefix(got, "nothing enforces it") && strings.Contains(got, setting)

@@ -4,7 +4,7 @@ import (
 	"os"
 	"testing"
 
-	"causeway/k8s"
+	"causeway/k8s/manifest"
 )
 
 func TestWarningAboutTheClusterLabel(t *testing.T) {
@@ -28,7 +28,7 @@ func TestWarningAboutTheClusterLabel(t *testing.T) {
 		from(web("Exists") + ", {podSelector: {}}"):                       false,
 		from(web("Exists") + ", {podSelector: {matchLabels: {app: db}}}"): true,
 	} {
-		documents, err := k8s.ParsePolicies("east", "", []byte(text))
+		documents, err := manifest.ParsePolicies("east", "", []byte(text))
 		if err != nil {
 			t.Fatal(err)
 		}

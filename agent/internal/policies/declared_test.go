@@ -4,7 +4,6 @@ import (
 	"path/filepath"
 	"testing"
 
-	"causeway/kvstore/etcd"
 	"causeway/kvstore/fake"
 )
 

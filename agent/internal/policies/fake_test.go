@@ -20,7 +20,7 @@ import (
 	"causeway/identity"
 	"causeway/internal/dev/testenv/bubble"
 	"causeway/internal/version"
-	"causeway/k8s"
+	"causeway/k8s/manifest"
 	"causeway/kvstore/fake"
 	"causeway/observe/api"
 	"causeway/policy"
@@ -318,9 +318,9 @@ func (n *testNode) announce(cluster string, ep identity.Endpoint) {
 	}
 }
 
-func (n *testNode) parse(cluster, manifest string) policy.Document {
+func (n *testNode) parse(cluster, text string) policy.Document {
 	n.Helper()
-	documents, err := k8s.ParsePolicies(cluster, "", []byte(manifest))
+	documents, err := manifest.ParsePolicies(cluster, "", []byte(text))
 	n.must(err)
 	return documents[0]
 }

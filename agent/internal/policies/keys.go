@@ -6,7 +6,7 @@ import (
 	"net/http"
 	"slices"
 
-	"causeway/k8s"
+	"causeway/k8s/watch"
 	"causeway/observe/api"
 	"causeway/policy"
 	"causeway/policy/inspection"
@@ -81,15 +81,15 @@ func (p *Policies) listWithKeys(ctx context.Context, now *snapshot) (all []api.P
 	return s.Policies, err == nil
 }
 
-func keysCondition(p api.Policy) k8s.Condition {
+func keysCondition(p api.Policy) watch.Condition {
 	switch {
 	case p.KeyProblem != "":
-		return k8s.Condition{Type: k8s.KeysCondition, Reason: "Unavailable", Message: p.KeyProblem, Warn: true}
+		return watch.Condition{Type: watch.KeysCondition, Reason: "Unavailable", Message: p.KeyProblem, Warn: true}
 	case p.AwaitsKey != "":
-		return k8s.Condition{Type: k8s.KeysCondition, Reason: "Pending", Message: p.AwaitsKey}
+		return watch.Condition{Type: watch.KeysCondition, Reason: "Pending", Message: p.AwaitsKey}
 	}
-	return k8s.Condition{
-		Type: k8s.KeysCondition, True: true, Reason: "Available",
+	return watch.Condition{
+		Type: watch.KeysCondition, True: true, Reason: "Available",
 		Message: "every node with a selected pod has the keys",
 	}
 }

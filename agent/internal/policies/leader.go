@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"causeway/internal/wait"
-	"causeway/k8s"
+	"causeway/k8s/watch"
 	"causeway/kvstore"
 	"causeway/kvstore/batch"
 	"causeway/observe/api"
@@ -122,21 +122,21 @@ func (p *Policies) syncConditions(ctx context.Context) {
 	}
 }
 
-func conditionsOf(p api.Policy) []k8s.Condition {
-	valid := k8s.Condition{
+func conditionsOf(p api.Policy) []watch.Condition {
+	valid := watch.Condition{
 		Type: "Valid", True: true, Reason: "Accepted", Message: cmp.Or(p.Warning, "the policy is fully supported"),
 		Warn: p.Warning != "",
 	}
 	if p.Refused != "" {
-		valid = k8s.Condition{Type: "Valid", Reason: "Refused", Message: p.Refused, Warn: true}
+		valid = watch.Condition{Type: "Valid", Reason: "Refused", Message: p.Refused, Warn: true}
 	}
-	all := []k8s.Condition{valid}
+	all := []watch.Condition{valid}
 	if p.NeedsKeys {
 		all = append(all, keysCondition(p))
 	}
 	for _, s := range p.Shared {
-		all = append(all, k8s.Condition{
-			Type: k8s.SharedCondition + s.Cluster, True: s.State == api.ShareInForce, Reason: s.State,
+		all = append(all, watch.Condition{
+			Type: watch.SharedCondition + s.Cluster, True: s.State == api.ShareInForce, Reason: s.State,
 			Message: "in " + s.Cluster + ": " + cmp.Or(s.Why, "enforced on all nodes"),
 			Warn:    s.State == api.ShareNotAccepted || s.State == api.ShareFailed,
 		})

@@ -8,7 +8,7 @@ import (
 	"causeway/datapath"
 	"causeway/identity"
 	"causeway/internal/l4"
-	"causeway/k8s"
+	"causeway/k8s/watch"
 	"causeway/lb"
 )
 
@@ -75,9 +75,9 @@ func TestExplainFollowsKubeProxyAndPortmap(t *testing.T) {
 		txn.Commit()
 
 		n.kernel.host = []netip.Addr{n.config.Node.Address}
-		n.Policies.cfg.RunningPods = func() ([]k8s.RunningPod, <-chan struct{}) {
-			ports := []k8s.HostPort{{Port: 80, Target: 8080, Protocol: l4.TCP}}
-			return []k8s.RunningPod{{Addresses: friend.Addresses(), HostPorts: ports}}, nil
+		n.Policies.cfg.RunningPods = func() ([]watch.RunningPod, <-chan struct{}) {
+			ports := []watch.HostPort{{Port: 80, Target: 8080, Protocol: l4.TCP}}
+			return []watch.RunningPod{{Addresses: friend.Addresses(), HostPorts: ports}}, nil
 		}
 
 		n.apply(cnp("friend", "ingress: [{fromEntities: [all]}], ingressDeny: [{fromCIDR: [198.51.100.0/24]}, "+

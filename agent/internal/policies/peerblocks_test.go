@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"causeway/identity"
-	"causeway/k8s"
+	"causeway/k8s/manifest"
 )
 
 func TestBlocksThatOmitAPeersPods(t *testing.T) {
@@ -24,7 +24,7 @@ func TestBlocksThatOmitAPeersPods(t *testing.T) {
 	} {
 		text := "{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: a}, " +
 			"spec: {ingress: [{from: [" + peers + "]}]}}"
-		documents, err := k8s.ParsePolicies("east", "", []byte(text))
+		documents, err := manifest.ParsePolicies("east", "", []byte(text))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -20,7 +20,7 @@ import (
 	"causeway/datapath"
 	"causeway/identity"
 	"causeway/internal/wait"
-	"causeway/k8s"
+	"causeway/k8s/watch"
 	"causeway/kvstore"
 	"causeway/observe/api"
 	"causeway/policy"
@@ -48,9 +48,9 @@ type Config struct {
 	Sightings func([]identity.Endpoint) ([]policy.Seen, error)
 	Store     kvstore.Store
 	// Kubernetes is the source of policies. If nil, they come from the local API.
-	Kubernetes *k8s.Policies
+	Kubernetes *watch.Policies
 	// RunningPods, if set, is that of k8s.Source.
-	RunningPods func() ([]k8s.RunningPod, <-chan struct{})
+	RunningPods func() ([]watch.RunningPod, <-chan struct{})
 	// Keys gets the keys for TLS inspection; nil means that there are none. Secrets
 	// stores them if there is no Kubernetes.
 	Keys    *inspectkeys.Keeper

@@ -6,14 +6,14 @@ import (
 
 	"causeway/clustermesh/table/tabletest"
 	"causeway/internal/l4"
-	"causeway/k8s"
+	"causeway/k8s/manifest"
 	"causeway/lb"
 	"causeway/policy"
 )
 
 func TestWarningAboutShadowAddresses(t *testing.T) {
 	resolved := func(spec string) *policy.Policy {
-		documents, err := k8s.ParsePolicies("east", "", []byte(
+		documents, err := manifest.ParsePolicies("east", "", []byte(
 			"{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: a}, spec: {"+spec+"}}"))
 		if err != nil {
 			t.Fatal(err)

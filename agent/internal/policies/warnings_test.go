@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"causeway/k8s"
+	"causeway/k8s/manifest"
 )
 
 func TestLabelsThatOtherClustersDoNotTell(t *testing.T) {
@@ -14,7 +14,7 @@ func TestLabelsThatOtherClustersDoNotTell(t *testing.T) {
 		"job-name: nightly, io.cilium.k8s.policy.cluster: west": true,
 		"app: nightly, io.cilium.k8s.policy.cluster: west":      false,
 	} {
-		documents, err := k8s.ParsePolicies("east", "",
+		documents, err := manifest.ParsePolicies("east", "",
 			[]byte(`{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: jobs},
   spec: {ingress: [{from: [{podSelector: {matchLabels: {`+labels+`}}}]}]}}`))
 		if err != nil {
@@ -33,7 +33,7 @@ func TestWarningAboutUnknownClusters(t *testing.T) {
 		"podSelector: {matchLabels: {io.cilium.k8s.policy.cluster: east, app: a}}":                "",
 		"ingress: [{from: [{podSelector: {matchLabels: {io.cilium.k8s.policy.cluster: wset}}}]}]": "wset",
 	} {
-		documents, err := k8s.ParsePolicies("east", "",
+		documents, err := manifest.ParsePolicies("east", "",
 			[]byte("{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: a}, spec: {"+spec+"}}"))
 		if err != nil {
 			t.Fatal(err)

@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"causeway/clustermesh/table"
-	"causeway/k8s"
+	"causeway/k8s/manifest"
 	"causeway/kvstore"
 	"causeway/lb"
 	"causeway/observe/api"
@@ -40,7 +40,7 @@ type reservation struct {
 }
 
 // add adds one service to the plan.
-func (p *plan) add(ctx context.Context, wanted k8s.Declaration) error {
+func (p *plan) add(ctx context.Context, wanted manifest.Declaration) error {
 	service := wanted.Service
 	key := lb.ServiceKey(service.Cluster, service.Name)
 	entry, err := p.Store.Get(ctx, key)
@@ -95,7 +95,7 @@ func (p *plan) withControls(service, old lb.Service) lb.Service {
 // the requested address, else its previous one, else a free one from the
 // cluster's CIDR. It plans their reservations, and the release of the service's
 // other addresses.
-func (p *plan) addresses(ctx context.Context, wanted k8s.Declaration, previous []netip.Addr) ([]netip.Addr, error) {
+func (p *plan) addresses(ctx context.Context, wanted manifest.Declaration, previous []netip.Addr) ([]netip.Addr, error) {
 	if wanted.Headless { // Only the derived Service of a host's export is.
 		err := p.loadReservations(ctx)
 		p.release(wanted.Name, nil)

@@ -11,7 +11,7 @@ import (
 	"causeway/agent/internal/boundary"
 	"causeway/clustermesh/table"
 	"causeway/identity"
-	"causeway/k8s"
+	"causeway/k8s/manifest"
 	"causeway/kvstore"
 	"causeway/lb"
 	"causeway/observe/api"
@@ -65,7 +65,7 @@ func (s *Declarer) Apply(ctx context.Context, manifests []byte) ([]api.ServiceRe
 }
 
 func (s *Declarer) applyAll(ctx context.Context, manifests []byte) ([]api.ServiceResult, error) {
-	wanted, err := k8s.ParseServices(manifests)
+	wanted, err := manifest.ParseServices(manifests)
 	if err != nil {
 		return nil, api.Invalid("%w", err)
 	}
@@ -93,7 +93,7 @@ func (s *Declarer) applyAll(ctx context.Context, manifests []byte) ([]api.Servic
 }
 
 // addMistakes checks the Services as they were applied, which the tables may not have yet.
-func (s *Declarer) addMistakes(results []api.ServiceResult, applied []k8s.Declaration) {
+func (s *Declarer) addMistakes(results []api.ServiceResult, applied []manifest.Declaration) {
 	read := s.Tables.DB.ReadTxn()
 	find := MistakeFinder(s.Tables, read, identity.NodeName{Cluster: s.Cluster.Name, Node: s.Node})
 
@@ -109,7 +109,7 @@ func (s *Declarer) addMistakes(results []api.ServiceResult, applied []k8s.Declar
 
 // tryApply writes the services together with the reservations of their
 // addresses, if none has changed meanwhile.
-func (s *Declarer) tryApply(ctx context.Context, wanted []k8s.Declaration) ([]api.ServiceResult, error) {
+func (s *Declarer) tryApply(ctx context.Context, wanted []manifest.Declaration) ([]api.ServiceResult, error) {
 	p := &plan{Declarer: s}
 	for _, service := range wanted {
 		if err := p.add(ctx, service); err != nil {

@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 
-	"causeway/k8s"
+	"causeway/k8s/manifest"
 	"causeway/kvstore"
 	"causeway/lb"
 )
@@ -28,7 +28,7 @@ func (s *Declarer) tryEdit(ctx context.Context, name lb.Name, edit func(*lb.Serv
 	if err != nil && !errors.Is(err, kvstore.ErrNotFound) {
 		return err
 	}
-	var wanted k8s.Declaration
+	var wanted manifest.Declaration
 	var service *lb.Service
 	if err == nil {
 		old, err := lb.DecodeService(key, entry.Value)

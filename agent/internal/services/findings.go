@@ -12,7 +12,8 @@ import (
 
 	"causeway/clustermesh/table"
 	"causeway/identity"
-	"causeway/k8s"
+	"causeway/k8s/servicerow"
+	"causeway/k8s/watch"
 	"causeway/lb"
 )
 
@@ -34,7 +35,7 @@ const (
 type Findings struct {
 	Tables *table.Tables
 	View   func(statedb.ReadTxn, lb.Name) lb.ServiceView
-	Tell   func(service lb.Name, kind k8s.EventKind, reason, message string)
+	Tell   func(service lb.Name, kind watch.EventKind, reason, message string)
 	Grace  time.Duration
 
 	// active holds the current problems, by service and reason. unreported
@@ -119,14 +120,14 @@ func (f *Findings) update(read statedb.ReadTxn, name lb.Name, now time.Time) {
 	}
 	mistakes := MistakeFinder(f.Tables, read, identity.NodeName{Cluster: view.Self, Node: view.Node})(view.Declared)
 	messages := map[string]string{
-		k8s.ReasonMisconfigured:    strings.Join(messagesOf(mistakes), "; "),
-		k8s.ReasonNoHealthyBackend: lb.NoHealthyBackend(view, f.Tables.EachTargetOf(read, name)),
-		k8s.ReasonConflict:         strings.Join(lb.Conflicts(view, resolved.Refused), "; "),
-		k8s.ReasonUnsupported:      strings.Join(problems, "; "),
+		servicerow.ReasonMisconfigured:    strings.Join(messagesOf(mistakes), "; "),
+		servicerow.ReasonNoHealthyBackend: lb.NoHealthyBackend(view, f.Tables.EachTargetOf(read, name)),
+		servicerow.ReasonConflict:         strings.Join(lb.Conflicts(view, resolved.Refused), "; "),
+		servicerow.ReasonUnsupported:      strings.Join(problems, "; "),
 	}
 	if own := view.Of(view.Self); own != nil {
 		if _, derived := own.DerivedOf(); derived { // its ServiceExport's conditions report these
-			messages[k8s.ReasonConflict], messages[k8s.ReasonUnsupported] = "", ""
+			messages[servicerow.ReasonConflict], messages[servicerow.ReasonUnsupported] = "", ""
 		}
 	}
 	declared := slices.ContainsFunc(view.Declared, func(s lb.Service) bool {
@@ -161,8 +162,8 @@ func (f *Findings) resolve(name lb.Name, old *finding, declared bool) {
 	if len(f.active[name]) == 0 {
 		delete(f.active, name)
 	}
-	if old.reported && old.reason == k8s.ReasonNoHealthyBackend && declared {
-		f.Tell(name, k8s.EventNormal, k8s.ReasonHealthyBackend,
+	if old.reported && old.reason == servicerow.ReasonNoHealthyBackend && declared {
+		f.Tell(name, watch.EventNormal, servicerow.ReasonHealthyBackend,
 			"a healthy backend is available again; there had been none since "+formatTime(old.since))
 	}
 }
@@ -172,7 +173,7 @@ func (f *Findings) resolve(name lb.Name, old *finding, declared bool) {
 func (f *Findings) reportDue(now time.Time) (next time.Time) {
 	for found, name := range f.unreported {
 		due := found.since.Add(f.Grace)
-		if found.reason == k8s.ReasonNoHealthyBackend && !found.reported && !due.After(now) && !f.allowOutage(name, now) {
+		if found.reason == servicerow.ReasonNoHealthyBackend && !found.reported && !due.After(now) && !f.allowOutage(name, now) {
 			due = now.Add(time.Minute)
 		}
 		if due.After(now) {
@@ -182,10 +183,10 @@ func (f *Findings) reportDue(now time.Time) (next time.Time) {
 			continue
 		}
 		message := found.message
-		if found.reason == k8s.ReasonNoHealthyBackend { // the time makes each outage a separate Event
+		if found.reason == servicerow.ReasonNoHealthyBackend { // the time makes each outage a separate Event
 			message = fmt.Sprintf("%s since %s", message, formatTime(found.since))
 		}
-		f.Tell(name, k8s.EventWarning, found.reason, message)
+		f.Tell(name, watch.EventWarning, found.reason, message)
 		found.reported = true
 		delete(f.unreported, found)
 	}

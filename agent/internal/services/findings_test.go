@@ -12,7 +12,8 @@ import (
 	"causeway/clustermesh/table/tabletest"
 	"causeway/internal/dev/testenv/bubble"
 	"causeway/internal/l4"
-	"causeway/k8s"
+	"causeway/k8s/servicerow"
+	"causeway/k8s/watch"
 	"causeway/lb"
 )
 
@@ -25,7 +26,7 @@ func TestAuthorsAreToldWhatIsWrongAcrossClusters(t *testing.T) {
 		var reported []string
 		lead := func() (end func()) {
 			f := &Findings{Tables: tables, View: b.View, Grace: FindingGrace,
-				Tell: func(service lb.Name, kind k8s.EventKind, reason, message string) {
+				Tell: func(service lb.Name, kind watch.EventKind, reason, message string) {
 					reported = append(reported, fmt.Sprintf("%s %s %s: %s", service.Name, kind, reason, message))
 				}}
 			ctx, cancel := context.WithCancel(t.Context())
@@ -119,7 +120,7 @@ func TestFlappingServiceDoesNotFloodEvents(t *testing.T) {
 		b, _ := startDeriver(t, tables, nil)
 		var reasons []string
 		f := &Findings{Tables: tables, View: b.View, Grace: FindingGrace,
-			Tell: func(_ lb.Name, _ k8s.EventKind, reason, _ string) { reasons = append(reasons, reason) }}
+			Tell: func(_ lb.Name, _ watch.EventKind, reason, _ string) { reasons = append(reasons, reason) }}
 		backend := tabletest.Backend("east", 1, "10.1.0.5")
 		tabletest.Put(t, tables, tables.Services, tabletest.Shop("east", 1, "100.64.0.9"))
 		tabletest.Run(t, f.Run)
@@ -133,7 +134,7 @@ func TestFlappingServiceDoesNotFloodEvents(t *testing.T) {
 		time.Sleep(outageInterval)
 		synctest.Wait()
 
-		if len(reasons) != 2*outageBurst+1 || reasons[len(reasons)-1] != k8s.ReasonNoHealthyBackend {
+		if len(reasons) != 2*outageBurst+1 || reasons[len(reasons)-1] != servicerow.ReasonNoHealthyBackend {
 			t.Errorf("30 outages, of which the last goes on, have the Events %q", reasons)
 		}
 	})

@@ -17,8 +17,6 @@ import (
 	"causeway/internal/version"
 )
 
-// This file has the rules for allocating aliases. It does no I/O.
-
 // maxAliases limits one peer's aliases, so that ever-growing CIDRs cannot fill
 // its record.
 const maxAliases = 64

@@ -20,7 +20,7 @@ const (
 	PodIPsAlias PodIPs = "alias"
 )
 
-// This file has the rules for identity.RealIPs. It does no I/O.
+// This file has the rules for identity.RealIPs.
 
 // realIPsObstacle returns why two clusters cannot use any real pod IPs, or "".
 func realIPsObstacle(a, b identity.ClusterInfo) string {

@@ -13,7 +13,7 @@ import (
 	"causeway/identity"
 )
 
-// The rules for the paths between two clusters, without I/O. findpath.go tries them.
+// The rules for the paths between two clusters, without I/O. A connect tries them.
 
 // Exposure describes how a cluster can be reached other than at its node IPs.
 type Exposure struct {

@@ -10,8 +10,7 @@ import (
 	"causeway/identity"
 )
 
-// The state and rules of a path change, without I/O. setpath.go has the initiator's
-// part, setpathserver.go the responder's, and setpathsettle.go the recovery. See
+// The state and rules of a path change, without I/O. Package peering takes its steps. See
 // docs/develop/walks/path.md.
 
 // PathChange is an unfinished change of a peer's path. Until it is committed, the

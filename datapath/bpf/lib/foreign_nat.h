@@ -29,7 +29,7 @@
  * pod's packets out of the encrypted tunnel. */
 #define NO_PEER_REQUEST 0x4000
 
-/* The priority of a forwarded reply whose DNAT has been reversed; see tunnel/peerclients.go. */
+/* The priority of a forwarded reply whose DNAT has been reversed; see tunnel/host/peerclients.go. */
 #define TRANSLATED_REPLY_TAG 0xca000008
 
 /* Sets NO_PEER_REQUEST on an external interface. Returns 0. */

@@ -2,7 +2,7 @@
  *
  * Packets for the tunnel never leave elsewhere, even if their route is gone. A joined host
  * neither forwards for its neighbors nor shows them the mesh's addresses, even if its nftables
- * rules are gone; see tunnel/hostguard.go. */
+ * rules are gone; see tunnel/host/hostguard.go. */
 #pragma once
 
 #include "addresses.h"

@@ -2,7 +2,7 @@
  *
  * Until the clusters were connected, the client's node did that, so allow lists name it.
  * The tunnel bypasses its rules, and the receiver makes up for them: nat_conntrack.h for
- * the pods behind our frontends, and tunnel/peerclients.go for what the host stack serves.
+ * the pods behind our frontends, and tunnel/host/peerclients.go for what the host stack serves.
  * Policies still see the pod; see policy_clients.h. */
 #pragma once
 

@@ -17,13 +17,9 @@ var heavy = []struct {
 	instead string
 }{
 	{
-		prefix: "go.etcd.io/etcd/server",
-		folders: []string{
-			"agent", "agent/internal/fanout", "agent/internal/peers", "agent/internal/server", "clustermesh/ca/caholder", "clustermesh/ca/nodecreds",
-			"clustermesh/peering", "cmd/...", "k8s/controller/...", "deploy/...", "internal/dev/...", "k8s/install/...",
-			"k8s/internal/peerings", "k8s/probes", "k8s/remote", "kvstore/etcd/...", "testbed", "testbed/bench/...", "agent/host/hostgroup", "agent/internal/keyring",
-		},
-		instead: "import kvstore instead of kvstore/etcd",
+		prefix:  "go.etcd.io/etcd/server",
+		folders: []string{"cmd/...", "kvstore/server", "testbed/bench/..."},
+		instead: "dial an etcd with kvstore/etcd, or use kvstore/fake",
 	},
 	{
 		prefix: "k8s.io/client-go",

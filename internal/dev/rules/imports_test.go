@@ -35,6 +35,7 @@ var layers = []layer{
 
 	// Sources write rows, and do not depend on the targets.
 	{folders: "kvstore/etcd", uses: "kvstore"},
+	{folders: "kvstore/server", uses: "kvstore/etcd"},
 	{folders: "clustermesh/gossip", uses: "identity"},
 	{folders: "clustermesh", uses: "clustermesh/gossip clustermesh/table kvstore/etcd tunnel/transit"},
 	{folders: "clustermesh/ca", uses: "clustermesh observe/api"},
@@ -55,6 +56,7 @@ var layers = []layer{
 	{folders: "testbed clustermesh/gossip/sim datapath/fault", uses: "agent k8s/controller k8s/install"},
 	{folders: "cmd", uses: "testbed"},
 	{folders: "internal/dev testbed/e2e testbed/bench testbed/clients", uses: "cmd deploy"},
+	{folders: "k8s/internal/apitest tunnel/internal/tunneltest", uses: "internal/dev"},
 }
 
 // forbidden lists imports that the layers would allow.
@@ -72,15 +74,15 @@ var libraries = []struct{ prefix, folders, why string }{
 	{"github.com/vishvananda", "datapath tunnel internal/routedump internal/dev testbed agent/internal/pathcheck/probebench", "only targets use netlink"},
 	{"golang.zx2c4.com/wireguard", "tunnel", "encryption is part of the tunnel"},
 	{"github.com/hashicorp/memberlist", "clustermesh/gossip", "gossip is one source among several"},
-	{"go.etcd.io", "kvstore/etcd testbed/saveddata", "use the interface in kvstore, which has a fake"},
+	{"go.etcd.io", "kvstore/etcd kvstore/server kvstore/internal/protocol testbed/saveddata", "use the interface in kvstore, which has a fake"},
 	{"github.com/google/renameio", "internal/atomicfile", "it does not sync the directory"},
 	{"k8s.io", kubernetesTypes, "Kubernetes is one source among several"},
 	{"sigs.k8s.io/mcs-api", "k8s lb/gateway", "Kubernetes is one source among several"},
 	{"k8s.io/client-go", "k8s", "pass rows or API types instead of a client"},
-	{"k8s.io/client-go/kubernetes", "", "it slows the start of every process; use k8s.CoreClient or the dynamic client"},
+	{"k8s.io/client-go/kubernetes", "k8s/internal/apitest", "it slows the start of every process; use k8s.CoreClient or the dynamic client"},
 	{"sigs.k8s.io/controller-runtime", "", "client-go's informers are enough"},
 	{"github.com/containernetworking", "k8s/cni", "only the plugin speaks CNI"},
-	{"google.golang.org/grpc", "agent/internal clustermesh observe/hubble identity/nodeapi identity/spiffe policy/inspection/keyservice kvstore/etcd lb/l7 testbed", "models do no I/O"},
+	{"google.golang.org/grpc", "agent/internal clustermesh observe/hubble identity/nodeapi identity/spiffe policy/inspection/keyservice kvstore/etcd kvstore/server kvstore/internal/protocol lb/l7 testbed", "models do no I/O"},
 	{"github.com/envoyproxy", "agent/internal/sds lb/l7/xds lb/l7/internal/extauthz", "each Envoy protocol has one package"},
 	{"github.com/cilium/cilium/api/v1", "observe/hubble", "use flow's records"},
 	{"github.com/cilium/cilium/pkg", "", "most of its packages import a thousand others"},

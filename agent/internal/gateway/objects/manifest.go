@@ -20,7 +20,7 @@ import (
 	"causeway/internal/kinds"
 	"causeway/internal/unknownfields"
 	"causeway/internal/upgrade"
-	"causeway/k8s"
+	"causeway/k8s/manifest"
 	kubeobjects "causeway/k8s/objects"
 	"causeway/lb/gateway"
 	"causeway/lb/gateway/routepolicy"
@@ -51,7 +51,7 @@ func idOf(o gateway.Object) routing.ID {
 // parse returns a file's objects, or an error if any part of it is unsupported.
 // namespace acts like kubectl's --namespace, and may be empty.
 func parse(data []byte, namespace string) (objects []gateway.Object, err error) {
-	texts, err := k8s.SplitManifest(data)
+	texts, err := manifest.SplitManifest(data)
 	if err != nil {
 		return nil, err
 	}

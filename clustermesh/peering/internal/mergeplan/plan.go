@@ -13,8 +13,6 @@ import (
 	"causeway/clustermesh/peering/records"
 )
 
-// This file has the rules for merging two meshes. It does no I/O.
-
 // Needed reports whether a connect has more to do than joining the issuer and
 // its peers: the joiner cannot simply replace its gossip keys, or its own peers must
 // be introduced too.

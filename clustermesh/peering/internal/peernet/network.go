@@ -20,7 +20,7 @@ import (
 )
 
 // Network opens this process's connections to other clusters and nodes, and probes
-// their endpoints (checks.go).
+// their endpoints (probe.go).
 type Network struct {
 	*process.Env
 	// Dial opens a TCP connection. Tests of untrusted input disable it.

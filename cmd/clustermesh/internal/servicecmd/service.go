@@ -6,13 +6,13 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/spf13/cobra"
+
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/render"
-	"causeway/k8s"
+	"causeway/k8s/manifest"
 	"causeway/lb"
 	"causeway/observe/api"
-
-	"github.com/spf13/cobra"
 )
 
 func NewServiceCommand(e *cli.Env) *cobra.Command {
@@ -287,7 +287,7 @@ Common annotations (see docs/use/annotations.md):
 				}
 			}
 			// The agent has accepted the file, so an error here is version skew.
-			declared, _ := k8s.ParseServices(manifests)
+			declared, _ := manifest.ParseServices(manifests)
 			for _, d := range declared {
 				for _, warning := range d.Warnings {
 					fmt.Fprintf(e.Err, "warning: service %s: %s\n", d.Name, warning)

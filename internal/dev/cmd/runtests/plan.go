@@ -46,7 +46,9 @@ func (t test) kubernetesBed() bool {
 
 // waiting are the packages whose tests take longest. They start first, so that
 // no CPU is idle at the end.
-var waiting = []string{"./datapath", "./lb/l7", "./kvstore/etcd", "./tunnel", "./clustermesh/peering", "./clustermesh/gossip"}
+var waiting = []string{
+	"./datapath", "./lb/l7", "./kvstore/etcd", "./tunnel/wireguard", "./clustermesh/peering", "./clustermesh/gossip",
+}
 
 // coreSteps are the README's tests.
 func coreSteps(all []test) []step {

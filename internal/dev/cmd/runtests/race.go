@@ -33,7 +33,7 @@ func (t test) racy() bool {
 var concurrent = []string{
 	"agent/internal/flows", "agent/internal/resets", "agent/internal/sds", "agent/internal/links", "clustermesh/reconcile",
 	"clustermesh", "observe/flow", "internal/wait/hedge", "lb/routing/proxyrecord",
-	"kvstore/etcd", "lb/l7/...", "tunnel/transit/...",
+	"kvstore/etcd", "kvstore/quota", "lb/l7/...", "tunnel/transit/...",
 }
 
 // slowWithRace are the tests of those packages that the race detector slows down most.

@@ -1,0 +1,225 @@
+// Package boot is what a node needs from Kubernetes before its agent is ready: its own
+// Node and pods, and the taints and condition that keep other pods away.
+package boot
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/client-go/dynamic"
+	"k8s.io/client-go/rest"
+
+	"causeway/k8s"
+	"causeway/policy"
+	"causeway/policy/manifest"
+)
+
+const (
+	// AnnotationBootNamespaces, on the Namespace kube-system, lists the namespaces
+	// whose pods never wait for etcd. It is not on those namespaces, because
+	// tenants may be able to edit their own.
+	AnnotationBootNamespaces = "causeway.io/boot-namespaces"
+	// annotationShared, on sharedService, is "true" while the cluster enforces a
+	// policy of another cluster. Such policies cannot be read without etcd.
+	// Agents reject unknown annotations of a Service under causeway.io/ itself.
+	annotationShared = "state.causeway.io/shared-policies"
+	sharedService    = "causeway-peering"
+
+	OwnNamespaceFile = "/var/run/secrets/kubernetes.io/serviceaccount/namespace"
+	// bootRate allows for a full node's pods starting at once, in requests per second.
+	bootRate = 100
+)
+
+// Boot is an agent's access to the API server for as long as it cannot use etcd.
+// It has no cache, so it sees every policy that was created before a pod.
+type Boot struct {
+	core          rest.Interface
+	dynamic       dynamic.Interface
+	cluster, node string
+	// namespace is Causeway's, or empty if the agent does not run in a pod.
+	namespace string
+}
+
+// New returns a client without connecting. It uses the connection settings,
+// Cluster, Node and Version of cfg.
+func New(cfg k8s.Config) (*Boot, error) {
+	rc, err := k8s.ClientConfigOf(cfg)
+	if err != nil {
+		return nil, err
+	}
+	rc.QPS = bootRate
+	rc.Burst = bootRate
+	b := &Boot{cluster: cfg.Cluster, node: cfg.Node}
+	if b.core, err = k8s.ClientFor(rc, "/api", corev1.SchemeGroupVersion); err != nil {
+		return nil, err
+	}
+	if b.dynamic, err = dynamic.NewForConfig(rc); err != nil {
+		return nil, fmt.Errorf("kubernetes: %w", err)
+	}
+	if cfg.InCluster {
+		name, err := os.ReadFile(OwnNamespaceFile)
+		if err != nil {
+			return nil, fmt.Errorf("kubernetes.inCluster: %w", err)
+		}
+		b.namespace = strings.TrimSpace(string(name))
+	}
+	return b, nil
+}
+
+// BootPod holds the facts that decide whether a pod may start without Causeway.
+type BootPod struct {
+	// Selected names an enforced policy of Cilium's kinds that selects the pod, or
+	// is empty.
+	Selected string
+	// System is true in kube-system.
+	System bool
+	// Essential is true for kube-system's pods with a system priority class, and
+	// in the namespaces of AnnotationBootNamespaces.
+	Essential bool
+}
+
+// Pod reads a pod and its policies. uid may be empty.
+func (b *Boot) Pod(ctx context.Context, namespace, name, uid string) (out BootPod, err error) {
+	var pod corev1.Pod
+	if err := b.core.Get().Namespace(namespace).Resource("pods").Name(name).Do(ctx).Into(&pod); err != nil {
+		return out, fmt.Errorf("read the pod: %w", err)
+	}
+	if uid != "" && k8s.RuntimeUID(&pod) != uid {
+		return out, fmt.Errorf("the API server has another pod with that name, with UID %s", k8s.RuntimeUID(&pod))
+	}
+	system, err := b.readNamespace(ctx, metav1.NamespaceSystem)
+	if err != nil {
+		return out, err
+	}
+	own, err := b.readNamespace(ctx, namespace)
+	if err != nil {
+		return out, err
+	}
+	policies, err := b.ciliumPolicies(ctx, namespace, 0)
+	if err != nil {
+		return out, err
+	}
+	return bootPod(b.cluster, &pod, own, system, policies)
+}
+
+func bootPod(
+	cluster string, pod *corev1.Pod, own, system *corev1.Namespace, objects []unstructured.Unstructured,
+) (out BootPod, err error) {
+	listed := strings.Split(strings.ReplaceAll(system.Annotations[AnnotationBootNamespaces], " ", ""), ",")
+	// Any user can set a system priority class, so it counts only in kube-system.
+	critical := slices.Contains([]string{"system-node-critical", "system-cluster-critical"}, pod.Spec.PriorityClassName)
+	out.System = pod.Namespace == metav1.NamespaceSystem
+	out.Essential = (out.System && critical) || slices.Contains(listed, pod.Namespace)
+	end := policy.End{Kind: policy.Pod, Cluster: cluster, Namespace: own.Labels}
+	if end.Labels, err = k8s.SelectableLabels(pod); err != nil {
+		return out, err
+	}
+	for i := range objects {
+		text, err := objects[i].MarshalJSON()
+		if err != nil {
+			return out, err
+		}
+		d, err := manifest.Read(cluster, text)
+		if err != nil {
+			return out, fmt.Errorf("%s %s: %w", objects[i].GetKind(), objects[i].GetName(), err)
+		}
+		// An invalid policy selects every pod that it may have been meant for.
+		p, _ := manifest.Parse(&d)
+		if len(policy.Selecting(policy.Enforced([]*policy.Policy{p}), &end)) > 0 {
+			out.Selected = d.Kind + " " + d.Name
+			break
+		}
+	}
+	return out, nil
+}
+
+// readNamespace lists, because agents may not get Namespaces.
+func (b *Boot) readNamespace(ctx context.Context, name string) (*corev1.Namespace, error) {
+	var list corev1.NamespaceList
+	err := b.core.Get().Resource("namespaces").Param("fieldSelector", "metadata.name="+name).Do(ctx).Into(&list)
+	switch {
+	case err != nil:
+		return nil, fmt.Errorf("read the namespace %s: %w", name, err)
+	case len(list.Items) == 0:
+		return nil, fmt.Errorf("the namespace %s does not exist", name)
+	}
+	return &list.Items[0], nil
+}
+
+// ciliumPolicies lists the policies that only Causeway enforces inside a chained
+// cluster: those of one or all namespaces, and the cluster-wide ones. limit
+// applies to each kind, unless it is 0.
+func (b *Boot) ciliumPolicies(
+	ctx context.Context, namespace string, limit int64,
+) (all []unstructured.Unstructured, err error) {
+	for _, t := range manifest.Types {
+		if t.Kind != policy.KindCilium && t.Kind != policy.KindCiliumClusterwide {
+			continue
+		}
+		in := namespace
+		if !t.Namespaced {
+			in = metav1.NamespaceAll
+		}
+		resource := schema.GroupVersionResource{Group: t.Group, Version: t.Versions[0], Resource: t.Resource}
+		list, err := b.dynamic.Resource(resource).Namespace(in).List(ctx, metav1.ListOptions{Limit: limit})
+		if apierrors.IsNotFound(err) { // no CRD
+			continue
+		}
+		if err != nil {
+			return nil, fmt.Errorf("list %s: %w", t.Resource, err)
+		}
+		all = append(all, list.Items...)
+	}
+	return all, nil
+}
+
+// HasPolicies reports whether the cluster has a policy of Cilium's kinds.
+func (b *Boot) HasPolicies(ctx context.Context) (bool, error) {
+	some, err := b.ciliumPolicies(ctx, metav1.NamespaceAll, 1)
+	return len(some) > 0, err
+}
+
+// Shared returns the value of the cluster's last SetShared.
+func (b *Boot) Shared(ctx context.Context) (bool, error) {
+	if b.namespace == "" {
+		return false, nil
+	}
+	var service corev1.Service
+	err := b.core.Get().Namespace(b.namespace).Resource("services").Name(sharedService).Do(ctx).Into(&service)
+	if err != nil && !apierrors.IsNotFound(err) {
+		return false, fmt.Errorf("read Service %s/%s: %w", b.namespace, sharedService, err)
+	}
+	return service.Annotations[annotationShared] == "true", nil
+}
+
+// SetShared records whether the cluster enforces a policy of another cluster.
+func (b *Boot) SetShared(ctx context.Context, shared bool) error {
+	if has, err := b.Shared(ctx); err != nil || has == shared || b.namespace == "" {
+		return err
+	}
+	var value *string // null removes it
+	if shared {
+		value = new("true")
+	}
+	patch, err := json.Marshal(map[string]any{
+		"metadata": map[string]any{"annotations": map[string]*string{annotationShared: value}},
+	})
+	if err == nil {
+		err = b.core.Patch(types.MergePatchType).Namespace(b.namespace).Resource("services").Name(sharedService).
+			Body(patch).Do(ctx).Error()
+	}
+	if err != nil && !apierrors.IsNotFound(err) {
+		return fmt.Errorf("annotate Service %s/%s: %w", b.namespace, sharedService, err)
+	}
+	return nil
+}

@@ -1,0 +1,91 @@
+package watch
+
+import (
+	"maps"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"causeway/identity"
+	"causeway/k8s"
+	"causeway/policy"
+)
+
+// podLabels returns a pod's identity labels. used holds the keys that policies refer to,
+// which are never omitted. Errors are user-facing.
+func podLabels(pod *corev1.Pod, used map[string]bool) (identity.Labels, error) {
+	labels, err := k8s.SelectableLabels(pod)
+	if err != nil {
+		return nil, err
+	}
+
+	var omitted, spare []string
+	own := identity.Labels{}
+	for _, key := range slices.Sorted(maps.Keys(labels)) {
+		switch {
+		case policy.IsVolatile(key) && !used[key]:
+			omitted = append(omitted, key)
+			delete(labels, key)
+		case !k8s.IsSynthetic(key):
+			own[key] = labels[key]
+			if !used[key] && key != identity.NamespaceLabel {
+				spare = append(spare, key)
+			}
+		}
+	}
+	if err := identity.CheckLabels(own); err != nil {
+		return nil, err
+	}
+
+	// Unused ports make room first, and then unused labels, from the last.
+	spare = append(spare, unusedPorts(pod, used)...)
+	for {
+		if list := policy.ListOmitted(omitted); list != "" {
+			labels[policy.OmittedLabel] = list
+		}
+		if len(labels) <= identity.MaxLabels || len(spare) == 0 {
+			return labels, identity.CheckLabels(labels)
+		}
+
+		key := spare[len(spare)-1]
+		spare = spare[:len(spare)-1]
+		delete(labels, key)
+		if !k8s.IsSynthetic(key) {
+			omitted = append(omitted, key)
+		}
+	}
+}
+
+// unusedPorts returns the label keys of the named ports that no policy refers to.
+func unusedPorts(pod *corev1.Pod, used map[string]bool) (keys []string) {
+	for _, c := range slices.Concat(pod.Spec.Containers, pod.Spec.InitContainers) {
+		for _, p := range c.Ports {
+			if key := policy.PortLabels + p.Name; !used[key] {
+				keys = append(keys, key)
+			}
+		}
+	}
+	return keys
+}
+
+// UseLabels sets the label keys that policies refer to. Identities then have them, even if
+// they are volatile or a pod has too many labels.
+func (p *Policies) UseLabels(keys map[string]bool) {
+	p.s.mu.Lock()
+	defer p.s.mu.Unlock()
+	pods := p.s.pods
+	first := pods.labelsPending
+	if !first && maps.Equal(keys, pods.policyLabels) {
+		return
+	}
+
+	pods.labelsPending = false
+	pods.policyLabels = maps.Clone(keys)
+	for key, pod := range pods.known {
+		if first {
+			pod.labels = nil // forces a notification
+			pods.known[key] = pod
+		}
+		_ = pods.put(nil, pod.object) // It never fails.
+	}
+}
