@@ -11,21 +11,21 @@ import (
 
 	"causeway/datapath"
 	"causeway/internal/dev/testenv"
-	"causeway/tunnel/host"
+	tunnelhost "causeway/tunnel/host"
 )
 
 // announce makes the node respond for an address, or for none if it is zero.
 func (n *node) announce(a netip.Addr) (all []datapath.Announcement) {
 	t := n.mesh.t
 	link := n.dp.Gateway().Attachment().Links[0]
-	groups := map[host.LinkAddress]bool{}
+	groups := map[tunnelhost.LinkAddress]bool{}
 	if a.IsValid() {
 		all = append(all, datapath.Announcement{Address: a, Link: link.Index, MAC: link.MAC})
 	}
 	if a.Is6() {
-		groups[host.LinkAddress{Address: a, Link: link.Index}] = true
+		groups[tunnelhost.LinkAddress{Address: a, Link: link.Index}] = true
 	}
-	n.ns.do(t, func() { must(t, errors.Join(n.dp.Gateway().Announce(all), new(host.Solicited).Set(groups))) })
+	n.ns.do(t, func() { must(t, errors.Join(n.dp.Gateway().Announce(all), new(tunnelhost.Solicited).Set(groups))) })
 	return all
 }
 

@@ -17,8 +17,8 @@ import (
 	"causeway/datapath"
 	"causeway/internal/dev/testenv"
 	"causeway/internal/l4"
-	"causeway/tunnel/host"
-	"causeway/tunnel/vxlan"
+	tunnelhost "causeway/tunnel/host"
+	tunnelvxlan "causeway/tunnel/vxlan"
 )
 
 // doubtingNode is a chained node whose agent does not vouch for its entries. Its Service's only
@@ -53,7 +53,7 @@ func newDoubtingNode(t *testing.T, network pluginNetwork) doubtingNode {
 		must(t, n.routes.Delete(t.Context(), n.tunnelTo(m.nodes[1-i])))
 		n.ns.do(t, func() {
 			sysctl(t, "net/ipv6/conf/all/forwarding", "1")
-			must(t, host.PrepareForProxies(n.device, n.row.HasIPv6()))
+			must(t, tunnelhost.PrepareForProxies(n.device, n.row.HasIPv6()))
 		})
 	}
 	if network.connect != nil {
@@ -88,7 +88,7 @@ func connectByVXLAN(t *testing.T, nodes [2]*node) {
 // tunnelBytes counts what the node has sent into Causeway's tunnel.
 func (n *node) tunnelBytes(t *testing.T) (bytes uint64) {
 	n.ns.do(t, func() {
-		link, err := netlink.LinkByName(vxlan.DefaultName)
+		link, err := netlink.LinkByName(tunnelvxlan.DefaultName)
 		must(t, err)
 		bytes = link.Attrs().Statistics.TxBytes
 	})

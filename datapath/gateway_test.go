@@ -20,7 +20,7 @@ import (
 	"causeway/lb"
 	"causeway/lb/routing"
 	"causeway/policy"
-	"causeway/tunnel/host"
+	tunnelhost "causeway/tunnel/host"
 )
 
 const gatewayNodePort = 30443
@@ -32,7 +32,7 @@ func (m *mesh) virtualIP() netip.AddrPort {
 
 // serveGateway sets up a Gateway as an agent does, without a listener. It has
 // virtualIP, a cluster IP and a node port.
-func (n *node) serveGateway() (clusterIP netip.AddrPort, routes *host.VirtualIPs) {
+func (n *node) serveGateway() (clusterIP netip.AddrPort, routes *tunnelhost.VirtualIPs) {
 	t := n.mesh.t
 	vip := n.mesh.virtualIP()
 	t.Helper()
@@ -43,7 +43,7 @@ func (n *node) serveGateway() (clusterIP netip.AddrPort, routes *host.VirtualIPs
 			vip: true, clusterIP: true, netip.AddrPortFrom(netip.Addr{}, gatewayNodePort): true,
 		},
 	}
-	routes, err := host.NewVirtualIPs(n.proxied())
+	routes, err := tunnelhost.NewVirtualIPs(n.proxied())
 	must(t, errors.Join(err, n.dp.Gateway().Add(paths), routes.Add(paths.Virtual)))
 	return clusterIP, routes
 }
@@ -257,7 +257,7 @@ func (n *node) routeFromPodSide(other *node) {
 	pods.Prefix = row.PodCIDRs[0]
 	must(t, n.dp.Addresses().Update(t.Context(), pods))
 	n.ns.do(t, func() {
-		locals, err := host.NewLocalAddresses(n.row.Address, n.row.PodSides())
+		locals, err := tunnelhost.NewLocalAddresses(n.row.Address, n.row.PodSides())
 		must(t, err)
 		if err == nil {
 			locals.Close()

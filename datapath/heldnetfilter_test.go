@@ -11,7 +11,7 @@ import (
 	"causeway/datapath"
 	"causeway/internal/dev/testenv"
 	"causeway/policy"
-	"causeway/tunnel/host"
+	tunnelhost "causeway/tunnel/host"
 )
 
 // A sink is a UDP server that replies only on request.
@@ -212,7 +212,7 @@ func TestEgressDenyRulesStopOneWayDatagramsThatKeepTheirSource(t *testing.T) {
 	m.routeAsPlugin(other, home)
 	for _, n := range m.nodes {
 		n.translateAsKubernetes(t, server, netip.MustParsePrefix("0.0.0.0/0"))
-		n.ns.do(t, func() { must(t, host.PrepareForProxies(n.device, false)) })
+		n.ns.do(t, func() { must(t, tunnelhost.PrepareForProxies(n.device, false)) })
 	}
 
 	routes := map[string][]route{}
@@ -282,7 +282,7 @@ func TestEgressDenyRulesStopOneWayDatagramsFromANodesSecondAddress(t *testing.T)
 	m.routeAsPlugin(other, home)
 	home.translateAsKubernetes(t, server, netip.MustParsePrefix("0.0.0.0/0"))
 	for _, n := range m.nodes {
-		n.ns.do(t, func() { must(t, host.PrepareForProxies(n.device, false)) })
+		n.ns.do(t, func() { must(t, tunnelhost.PrepareForProxies(n.device, false)) })
 	}
 
 	second := m.options.underlayAddress(1, 100)

@@ -9,14 +9,14 @@ import (
 	"causeway/internal/dev/testenv"
 	"causeway/lb"
 	"causeway/policy"
-	"causeway/tunnel/host"
+	tunnelhost "causeway/tunnel/host"
 )
 
 // intercept restarts a chained node so that it encrypts its pod traffic with another.
 func (n *node) intercept(t *testing.T, other *node) identity.Tunnel {
 	n.config.EncryptPods = true
 	n.restart()
-	n.ns.do(t, func() { must(t, host.PrepareForProxies(n.device, n.row.HasIPv6())) })
+	n.ns.do(t, func() { must(t, tunnelhost.PrepareForProxies(n.device, n.row.HasIPv6())) })
 	row := n.encryptedTo(other, 0, 0)
 	ip := other.row.Address
 	row.EncryptsPods = true

@@ -14,8 +14,8 @@ import (
 
 	"causeway/datapath"
 	"causeway/internal/dev/testenv"
-	"causeway/tunnel/host"
-	"causeway/tunnel/vxlan"
+	tunnelhost "causeway/tunnel/host"
+	tunnelvxlan "causeway/tunnel/vxlan"
 )
 
 // world is a node that masquerades in BPF, and a server behind a router. The
@@ -59,7 +59,7 @@ func newWorld(t *testing.T, opts options) *world {
 	w.ns.do(t, func() {
 		sysctl(t, "net/ipv6/conf/all/forwarding", "1")
 		must(t, netlink.RouteAdd(&netlink.Route{Dst: ipNet(gateway.Masked()), Gw: w.router.addr.AsSlice()}))
-		firewall, err := host.NewFirewall(host.FirewallConfig{VXLANPort: vxlan.DefaultPort, PodLinks: "cw"})
+		firewall, err := tunnelhost.NewFirewall(tunnelhost.FirewallConfig{VXLANPort: tunnelvxlan.DefaultPort, PodLinks: "cw"})
 		must(t, err)
 		defer firewall.Close()
 		must(t, firewall.Ensure())

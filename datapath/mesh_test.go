@@ -25,9 +25,9 @@ import (
 	"causeway/identity"
 	"causeway/internal/dev/testenv"
 	"causeway/internal/dev/testenv/settle"
-	"causeway/tunnel/host"
+	tunnelhost "causeway/tunnel/host"
 	"causeway/tunnel/underlay"
-	"causeway/tunnel/vxlan"
+	tunnelvxlan "causeway/tunnel/vxlan"
 )
 
 func TestMain(m *testing.M) {
@@ -205,10 +205,10 @@ type node struct {
 	ns      namespace
 	row     identity.Node
 	port    string // name of the bridge's port
-	device  vxlan.Device
+	device  tunnelvxlan.Device
 	config  datapath.Config
 	dp      *datapath.Datapath
-	routes  *host.Routes
+	routes  *tunnelhost.Routes
 	pods    []*pod
 	cgroups string
 	// wireGuard is the name of the node's WireGuard devices without the slot
@@ -355,16 +355,16 @@ func (m *mesh) addNode(i int, id identity.ClusterID) {
 		return
 	}
 	n.ns.do(t, func() {
-		cfg := vxlan.Config{Address: n.row.Address}
+		cfg := tunnelvxlan.Config{Address: n.row.Address}
 		if m.options.encrypted {
 			cfg.MTU = m.options.podMTU()
 		}
 		var err error
-		n.device, err = vxlan.Ensure(cfg)
+		n.device, err = tunnelvxlan.Ensure(cfg)
 		must(t, err)
-		sysctl(t, "net/ipv6/conf/"+vxlan.DefaultName+"/addr_gen_mode", "1")
-		sysctl(t, "net/ipv6/conf/"+vxlan.DefaultName+"/disable_ipv6", "0")
-		n.routes, err = host.NewRoutes(n.device, n.row.Address, n.row.OtherAddress)
+		sysctl(t, "net/ipv6/conf/"+tunnelvxlan.DefaultName+"/addr_gen_mode", "1")
+		sysctl(t, "net/ipv6/conf/"+tunnelvxlan.DefaultName+"/disable_ipv6", "0")
+		n.routes, err = tunnelhost.NewRoutes(n.device, n.row.Address, n.row.OtherAddress)
 		must(t, err)
 	})
 	t.Cleanup(func() { n.routes.Close() })

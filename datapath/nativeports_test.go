@@ -10,7 +10,7 @@ import (
 
 	"causeway/datapath"
 	"causeway/internal/dev/testenv"
-	"causeway/tunnel/host"
+	tunnelhost "causeway/tunnel/host"
 )
 
 // nativeShop has a node port on entry, whose backend is on another node, and native paths
@@ -109,7 +109,7 @@ func TestNativeReplyToAHostSocket(t *testing.T) {
 	var conn net.Conn
 	s.entry.ns.do(t, func() {
 		sysctl(t, "net/ipv4/conf/all/rp_filter", "1")
-		local, err := host.NewLocalAddresses(s.entry.row.Address, s.entry.row.PodSides())
+		local, err := tunnelhost.NewLocalAddresses(s.entry.row.Address, s.entry.row.PodSides())
 		must(t, err)
 		must(t, local.Close())
 		dialer := net.Dialer{Timeout: packetTimeout, LocalAddr: &net.TCPAddr{IP: s.entry.podSide().AsSlice(), Port: 2000}}

@@ -14,7 +14,7 @@ import (
 	"causeway/identity"
 	"causeway/internal/dev/testenv"
 	"causeway/policy"
-	"causeway/tunnel/vxlan"
+	tunnelvxlan "causeway/tunnel/vxlan"
 )
 
 // serversBed has a pod in west, and two servers on east's node. The network blocks one of them.
@@ -153,7 +153,7 @@ func testServersOfANode(t *testing.T, opts options, inBPF bool) {
 		b.east.ns.wantPing(t, clientIP, 4000)
 		b.wantDatagram(t, 5000)
 		b.east.ns.command(t, "nft", fmt.Sprintf(`table inet tunnel_pings { chain in { type filter hook input priority 0;
-			iifname %s meta l4proto { icmp, icmpv6 } drop; }; }`, vxlan.DefaultName))
+			iifname %s meta l4proto { icmp, icmpv6 } drop; }; }`, tunnelvxlan.DefaultName))
 		b.client.ns.wantPing(t, b.east.row.Address, 100)
 		if clientIP.Is4() { // No router fragments an IPv6 reply for the pod's smaller MTU.
 			b.client.ns.wantPing(t, b.east.row.Address, 4000)

@@ -10,7 +10,7 @@ import (
 
 	"causeway/datapath"
 	"causeway/identity"
-	"causeway/tunnel/host"
+	tunnelhost "causeway/tunnel/host"
 )
 
 // ordinaryCluster has pod CIDRs in a mesh with the option numbered. The pods of
@@ -67,11 +67,11 @@ func (n *node) learnNumbered() {
 	n.ns.do(t, func() {
 		sysctl(t, "net/ipv4/conf/all/rp_filter", "1")
 		sysctl(t, "net/ipv6/conf/all/forwarding", "1")
-		local, err := host.NewLocalAddresses(n.row.Address, n.row.PodSides())
+		local, err := tunnelhost.NewLocalAddresses(n.row.Address, n.row.PodSides())
 		must(t, err)
 		must(t, local.Close())
 		if n.row.Numbered() {
-			must(t, host.PrepareForProxies(n.device, n.row.HasIPv6()))
+			must(t, tunnelhost.PrepareForProxies(n.device, n.row.HasIPv6()))
 		}
 	})
 	var blackholes []netip.Prefix

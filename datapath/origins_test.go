@@ -16,7 +16,7 @@ import (
 	"causeway/identity"
 	"causeway/internal/dev/testenv"
 	"causeway/policy"
-	"causeway/tunnel/host"
+	tunnelhost "causeway/tunnel/host"
 )
 
 // translateAsKubernetes gives a node the rules of kube-proxy, portmap and a primary plugin that
@@ -45,9 +45,9 @@ func (n *node) translateAsKubernetes(t *testing.T, server *pod, unmasqueraded ne
 	must(t, n.dp.Scopes().SetOpenPorts(exportSet(append(exportPort(80), exportPort(30080)...)...), true))
 	n.ns.do(t, func() {
 		sysctl(t, "net/ipv6/conf/all/forwarding", "1")
-		rules, err := host.NewFirewall(host.FirewallConfig{
-			VXLANPort: 4789, PeerClients: &host.PeerClientRules{Node: n.row.Address},
-			Chained: &host.ChainedRules{Node: n.row.Address},
+		rules, err := tunnelhost.NewFirewall(tunnelhost.FirewallConfig{
+			VXLANPort: 4789, PeerClients: &tunnelhost.PeerClientRules{Node: n.row.Address},
+			Chained: &tunnelhost.ChainedRules{Node: n.row.Address},
 		})
 		must(t, err)
 		must(t, rules.Ensure())
@@ -236,7 +236,7 @@ func netfilterRoutes(t *testing.T, opts options, ipMasq bool) (*pod, map[*pod]st
 			own = netip.PrefixFrom(own.Addr(), own.Bits()-8).Masked()
 		}
 		n.translateAsKubernetes(t, server, own)
-		n.ns.do(t, func() { must(t, host.PrepareForProxies(n.device, n.row.HasIPv6())) }) // as every chained agent does
+		n.ns.do(t, func() { must(t, tunnelhost.PrepareForProxies(n.device, n.row.HasIPv6())) }) // as every chained agent does
 	}
 	return server, roles, routes
 }

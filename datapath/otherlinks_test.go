@@ -16,7 +16,7 @@ import (
 	"causeway/identity"
 	"causeway/internal/dev/testenv"
 	"causeway/policy"
-	"causeway/tunnel/host"
+	tunnelhost "causeway/tunnel/host"
 )
 
 // subnetEnds returns the first address of the nth test subnet, and another.
@@ -168,11 +168,11 @@ func TestHostGuardNeedsNoNftables(t *testing.T) {
 			sysctl(t, "net/ipv6/conf/all/forwarding", "0")
 
 			// The bridge with the node's IP leads to other machines.
-			guard, err := host.NewHostGuard(host.HostGuardConfig{
+			guard, err := tunnelhost.NewHostGuard(tunnelhost.HostGuardConfig{
 				Underlay: n.linkIndexHere("lan0"), IPv6: true, File: filepath.Join(t.TempDir(), "forwarding"),
 			})
 			must(t, err)
-			guard.Enforce = func(links []host.GuardedLink) error {
+			guard.Enforce = func(links []tunnelhost.GuardedLink) error {
 				rules := datapath.HostGuard{Internal: n.row.PodCIDRs}
 				for _, link := range links {
 					rules.Links = append(rules.Links, datapath.GuardedLink(link))

@@ -6,18 +6,18 @@ import (
 	"testing"
 
 	"causeway/identity"
-	"causeway/tunnel/host"
+	tunnelhost "causeway/tunnel/host"
 )
 
 // masqueradePeers adds netfilter's part of the masquerading, as the agent does.
 func (n *node) masqueradePeers() {
 	t := n.mesh.t
-	cfg := host.FirewallConfig{VXLANPort: 4789, PeerClients: &host.PeerClientRules{Node: n.row.Address}}
+	cfg := tunnelhost.FirewallConfig{VXLANPort: 4789, PeerClients: &tunnelhost.PeerClientRules{Node: n.row.Address}}
 	if n.config.Chained {
-		cfg.Chained = &host.ChainedRules{Node: n.row.Address}
+		cfg.Chained = &tunnelhost.ChainedRules{Node: n.row.Address}
 	}
 	n.ns.do(t, func() {
-		rules, err := host.NewFirewall(cfg)
+		rules, err := tunnelhost.NewFirewall(cfg)
 		must(t, err)
 		must(t, errors.Join(rules.Ensure(), rules.Close()))
 	})

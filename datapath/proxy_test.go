@@ -21,19 +21,19 @@ import (
 	"causeway/internal/dev/testenv"
 	"causeway/internal/l4"
 	"causeway/lb"
-	"causeway/tunnel/host"
+	tunnelhost "causeway/tunnel/host"
 )
 
 // proxied prepares the node for an L7 proxy as an agent does, with addresses,
 // routes and blackholes.
-func (n *node) proxied() *host.LocalAddresses {
+func (n *node) proxied() *tunnelhost.LocalAddresses {
 	t := n.mesh.t
 	t.Helper()
 	ctx := context.Background()
-	var local *host.LocalAddresses
+	var local *tunnelhost.LocalAddresses
 	n.ns.do(t, func() {
 		var err error
-		local, err = host.NewLocalAddresses(n.row.Address, n.row.PodSides())
+		local, err = tunnelhost.NewLocalAddresses(n.row.Address, n.row.PodSides())
 		must(t, err)
 	})
 	if t.Failed() {
@@ -97,7 +97,7 @@ func (n *node) l7Shop() lb.Frontend {
 }
 
 // setFrontend applies a frontend as an agent's reconciler does.
-func (n *node) setFrontend(local *host.LocalAddresses, f lb.Frontend) {
+func (n *node) setFrontend(local *tunnelhost.LocalAddresses, f lb.Frontend) {
 	must(n.mesh.t, local.Update(context.Background(), f))
 	must(n.mesh.t, n.dp.Frontends().Update(context.Background(), f))
 	must(n.mesh.t, local.Unused().Update(context.Background(), f))

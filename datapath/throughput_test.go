@@ -12,8 +12,8 @@ import (
 
 	"causeway/datapath"
 	"causeway/internal/dev/testenv/neighbours"
-	"causeway/tunnel/host"
-	"causeway/tunnel/vxlan"
+	tunnelhost "causeway/tunnel/host"
+	tunnelvxlan "causeway/tunnel/vxlan"
 )
 
 // benchmarkMesh makes the nodes realistic, with the netfilter rules of Calico
@@ -29,7 +29,7 @@ func benchmarkMesh(b *testing.B, m *mesh, bare bool) *mesh {
 			if bare {
 				return
 			}
-			firewall, err := host.NewFirewall(host.FirewallConfig{VXLANPort: vxlan.DefaultPort, PodLinks: "cw"})
+			firewall, err := tunnelhost.NewFirewall(tunnelhost.FirewallConfig{VXLANPort: tunnelvxlan.DefaultPort, PodLinks: "cw"})
 			must(b, err)
 			must(b, firewall.Ensure())
 			must(b, firewall.Close())

@@ -21,7 +21,7 @@ import (
 	"causeway/internal/dev/testenv"
 	causewaytun "causeway/tunnel/tun"
 	"causeway/tunnel/underlay"
-	"causeway/tunnel/vxlan"
+	tunnelvxlan "causeway/tunnel/vxlan"
 	"causeway/tunnel/wireguard"
 )
 
@@ -40,7 +40,7 @@ func serveIfAsked() {
 	ctx, _ := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	mtu, err := strconv.Atoi(os.Args[3])
 	if err == nil {
-		err = wireguard.Serve(ctx, os.Args[2], mtu, vxlan.DefaultPort, os.Stderr)
+		err = wireguard.Serve(ctx, os.Args[2], mtu, tunnelvxlan.DefaultPort, os.Stderr)
 	}
 	exit(err)
 }
@@ -204,7 +204,7 @@ func mean(bytes, packets uint64) uint64 { return bytes / max(packets, 1) }
 // a TUN device unsegmented.
 func tunTakesLargePackets(t testing.TB) (takes bool) {
 	newNamespace(t).do(t, func() {
-		device, err := causewaytun.Open("probe", 1440, vxlan.DefaultPort)
+		device, err := causewaytun.Open("probe", 1440, tunnelvxlan.DefaultPort)
 		if err != nil {
 			t.Error(err)
 			return

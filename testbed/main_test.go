@@ -22,7 +22,7 @@ import (
 	"causeway/agent"
 	"causeway/identity/pki"
 	"causeway/internal/dev/testenv"
-	"causeway/kvstore/server"
+	etcdserver "causeway/kvstore/server"
 	"causeway/observe/api"
 	"causeway/testbed/internal/bedtest"
 )
@@ -81,7 +81,7 @@ func runTestKVStore(f map[string]string) error {
 		return err
 	}
 	file := func(name string) string { return filepath.Join(f["pki"], name) }
-	return server.Serve(context.Background(), server.Config{
+	return etcdserver.Serve(context.Background(), etcdserver.Config{
 		DataDir: f["data-dir"], ListenClient: f["listen-client"], CAFile: file("ca.crt"), CertFile: file("server.crt"), KeyFile: file("server.key"), UnsafeNoFsync: true,
 	})
 }

@@ -70,8 +70,8 @@ func ask(server netip.AddrPort, question string) string {
 	return strings.Join(all, ",")
 }
 
-// host is a server, and the agent that feeds it.
-type host struct {
+// testHost is a server, and the agent that feeds it.
+type testHost struct {
 	*testing.T
 	server   *server
 	at       netip.AddrPort
@@ -80,12 +80,12 @@ type host struct {
 	complete atomic.Bool
 }
 
-func newHost(t *testing.T) *host {
+func newHost(t *testing.T) *testHost {
 	s := newServer(settings{Domain: "cluster.local"}, nil)
-	return &host{T: t, server: s, at: serve(t, s), file: filepath.Join(t.TempDir(), "stand-ins")}
+	return &testHost{T: t, server: s, at: serve(t, s), file: filepath.Join(t.TempDir(), "stand-ins")}
 }
 
-func (h *host) startAgent() (stop func()) {
+func (h *testHost) startAgent() (stop func()) {
 	h.tables = tabletest.New(h.T)
 	node := identity.Node{Cluster: "vms", ClusterID: 9, Name: "vm1", Address: netip.MustParseAddr("192.0.2.1")}
 	deriver := services.New(h.tables, node, func(_ string, ip netip.Addr) string {
@@ -103,9 +103,9 @@ func (h *host) startAgent() (stop func()) {
 	})
 }
 
-func (h *host) declare(all ...lb.Service) { tabletest.Put(h.T, h.tables, h.tables.Services, all...) }
+func (h *testHost) declare(all ...lb.Service) { tabletest.Put(h.T, h.tables, h.tables.Services, all...) }
 
-func (h *host) await(question string, want any) {
+func (h *testHost) await(question string, want any) {
 	h.Helper()
 	ctx, cancel := context.WithTimeout(h.Context(), tabletest.Patience)
 	defer cancel()

@@ -18,7 +18,7 @@ import (
 )
 
 func named(name, extra string) []byte {
-	return bytes.Replace(manifest(extra), []byte("name: shop"), []byte("name: "+name), 1)
+	return bytes.Replace(shopManifest(extra), []byte("name: shop"), []byte("name: "+name), 1)
 }
 
 func file(manifests ...[]byte) []byte { return bytes.Join(manifests, []byte("---\n")) }
@@ -64,7 +64,7 @@ func TestAServiceThatCannotBeReadIsWrittenOver(t *testing.T) {
 	store := fake.NewMemory()
 	s := newServices(t, store)
 	const ip = ", clusterIP: 192.0.2.7"
-	if _, err := s.Apply(t.Context(), manifest(ip)); err != nil {
+	if _, err := s.Apply(t.Context(), shopManifest(ip)); err != nil {
 		t.Fatal(err)
 	}
 	key := lb.ServiceKey("east", lb.Name{Namespace: "default", Name: "shop"})
@@ -74,7 +74,7 @@ func TestAServiceThatCannotBeReadIsWrittenOver(t *testing.T) {
 		}
 	}
 	spoil()
-	if _, err := s.Apply(t.Context(), manifest(ip)); err != nil {
+	if _, err := s.Apply(t.Context(), shopManifest(ip)); err != nil {
 		t.Errorf("a service does not get the address that is reserved for it: %v", err)
 	}
 	spoil()
@@ -86,14 +86,14 @@ func TestAServiceThatCannotBeReadIsWrittenOver(t *testing.T) {
 
 func TestAnAddressThatAServiceIsKnownByIsNotGivenAway(t *testing.T) {
 	s := newServices(t, fake.NewMemory())
-	results, err := s.Apply(t.Context(), manifest(""))
+	results, err := s.Apply(t.Context(), shopManifest(""))
 	if err != nil {
 		t.Fatal(err)
 	}
 	s.Store = fake.NewMemory() // etcd lost its data, but the tables have the service
 	tabletest.Put(t, s.Tables, s.Tables.Services,
 		tabletest.Shop("east", 1, results[0].ClusterIPs[0], func(s *lb.Service) { s.Name.Name = "held" }))
-	results2, err := s.Apply(t.Context(), manifest(""))
+	results2, err := s.Apply(t.Context(), shopManifest(""))
 	if err != nil || results2[0].ClusterIPs[0] == results[0].ClusterIPs[0] {
 		t.Errorf("the address of a service that is held from memory was given away: %+v %v", results2, err)
 	}
@@ -123,7 +123,7 @@ func TestADeletionThatLostARaceIsTriedAgain(t *testing.T) {
 	store := fake.NewMemory()
 	s := newServices(t, store)
 	name := lb.Name{Namespace: "default", Name: "shop"}
-	if _, err := s.Apply(t.Context(), manifest("")); err != nil {
+	if _, err := s.Apply(t.Context(), shopManifest("")); err != nil {
 		t.Fatal(err)
 	}
 	s.Store = &conflictingStore{store, 1000}
@@ -178,7 +178,7 @@ func TestAServiceHasAnAddressOfEachFamilyThatItAsksFor(t *testing.T) {
 		{", clusterIP: 'fd00:1::8', ipFamilyPolicy: PreferDualStack", "configured", "fd00:1::8 =4"},
 		{", clusterIP: 192.0.2.9", "configured", "192.0.2.9"},
 	} {
-		results, err := s.Apply(t.Context(), manifest(test.extra))
+		results, err := s.Apply(t.Context(), shopManifest(test.extra))
 		if err != nil {
 			t.Fatalf("%q: %v", test.extra, err)
 		}
@@ -229,7 +229,7 @@ func TestAServiceThatAsksForAFamilyInVain(t *testing.T) {
 		{single, ", clusterIPs: [192.0.2.8, 'fd00:1::9']", "IPv6 was requested"},
 		{both, ", clusterIPs: [192.0.2.8, 'fd00:1::7']", "clusterIP fd00:1::7 is used by service default/other"},
 	} {
-		_, err := test.s.Apply(t.Context(), manifest(test.extra))
+		_, err := test.s.Apply(t.Context(), shopManifest(test.extra))
 		if err == nil || !strings.Contains(err.Error(), test.want) ||
 			api.StatusOf(err) >= http.StatusInternalServerError {
 			t.Errorf("%s: %v, want %q", test.extra, err, test.want)
@@ -238,7 +238,7 @@ func TestAServiceThatAsksForAFamilyInVain(t *testing.T) {
 			t.Errorf("%s: refused, and yet %d entries became %d", test.extra, before, now)
 		}
 	}
-	if results, err := single.Apply(t.Context(), manifest(", ipFamilyPolicy: PreferDualStack")); err != nil ||
+	if results, err := single.Apply(t.Context(), shopManifest(", ipFamilyPolicy: PreferDualStack")); err != nil ||
 		len(results[0].ClusterIPs) != 1 {
 		t.Errorf("both families are preferred in a cluster of one: %+v, %v", results, err)
 	}

@@ -15,7 +15,7 @@ func TestApplyLimitCountsOnlyChangedServices(t *testing.T) {
 	apply := func(n int) error {
 		var file strings.Builder
 		for i := range n {
-			file.WriteString("---\n" + strings.Replace(string(manifest("")), "shop", fmt.Sprint("s", i), 1))
+			file.WriteString("---\n" + strings.Replace(string(shopManifest("")), "shop", fmt.Sprint("s", i), 1))
 		}
 		_, err := s.Apply(t.Context(), []byte(file.String()))
 		return err

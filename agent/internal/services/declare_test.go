@@ -134,8 +134,8 @@ func claimWest(t *testing.T, claims *clustermesh.Claims, services string) {
 	}
 }
 
-// manifest returns the YAML of a Service.
-func manifest(extra string) []byte {
+// shopManifest returns the YAML of a Service.
+func shopManifest(extra string) []byte {
 	return []byte("apiVersion: v1\nkind: Service\nmetadata: {name: shop, annotations: {service.cilium.io/global: \"true\"}}\n" +
 		"spec: {selector: {app: shop}, ports: [{port: 80, targetPort: 8080}]" + extra + "}\n")
 }
@@ -158,7 +158,7 @@ func TestApplyAllocatesHonoursAndKeepsAddresses(t *testing.T) {
 	s := newServices(t, store)
 	apply := func(extra, action, ip string) {
 		t.Helper()
-		results, err := s.Apply(t.Context(), manifest(extra))
+		results, err := s.Apply(t.Context(), shopManifest(extra))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -181,7 +181,7 @@ func TestApplyAllocatesHonoursAndKeepsAddresses(t *testing.T) {
 		t.Errorf("reserved are %v, want the service's one address", reserved)
 	}
 
-	stranger := strings.Replace(string(manifest(", clusterIP: 192.0.2.7")), "name: shop", "name: other", 1)
+	stranger := strings.Replace(string(shopManifest(", clusterIP: 192.0.2.7")), "name: shop", "name: other", 1)
 	if _, err := s.Apply(t.Context(), []byte(stranger)); err == nil ||
 		!strings.Contains(err.Error(), "is used by service default/shop") {
 		t.Errorf("another service's address was given away: %v", err)
@@ -197,7 +197,7 @@ func TestApplyAllocatesHonoursAndKeepsAddresses(t *testing.T) {
 func TestRefusedManifestsChangeNothing(t *testing.T) {
 	store := fake.NewMemory()
 	s := newServices(t, store)
-	bad := append(manifest(""), []byte("---\napiVersion: v1\nkind: Service\nmetadata: {name: b, annotations: {service.cilium.io/global: \"true\", service.cilium.io/affinity: nearby}}\nspec: {selector: {app: b}, ports: [{port: 80}]}\n")...)
+	bad := append(shopManifest(""), []byte("---\napiVersion: v1\nkind: Service\nmetadata: {name: b, annotations: {service.cilium.io/global: \"true\", service.cilium.io/affinity: nearby}}\nspec: {selector: {app: b}, ports: [{port: 80}]}\n")...)
 	if _, err := s.Apply(context.Background(), bad); err == nil || !strings.Contains(err.Error(), "nearby") {
 		t.Errorf("an unknown affinity was not refused by its value: %v", err)
 	}
@@ -213,7 +213,7 @@ func TestServicesOfKubernetesAreDeclaredThereAlone(t *testing.T) {
 	store := fake.NewMemory()
 	s := newServices(t, store)
 	s.Kubernetes = true
-	_, applied := s.Apply(t.Context(), manifest(""))
+	_, applied := s.Apply(t.Context(), shopManifest(""))
 	for what, err := range map[string]error{
 		"apply": applied, "delete": s.Delete(t.Context(), lb.Name{Namespace: "default", Name: "shop"}),
 	} {

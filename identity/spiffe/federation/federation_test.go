@@ -22,7 +22,6 @@ import (
 	"github.com/spiffe/go-spiffe/v2/spiffeid"
 
 	"causeway/identity/spiffe/svid"
-	"causeway/kvstore/etcd"
 	"causeway/kvstore/fake"
 )
 

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"causeway/internal/dev/testenv/bubble"
-	"causeway/kvstore/etcd"
 	"causeway/kvstore/fake"
 )
 

@@ -9,7 +9,6 @@ import (
 
 	"causeway/clustermesh/table/tabletest"
 	"causeway/internal/dev/testenv/bubble"
-	"causeway/kvstore/etcd"
 	"causeway/kvstore/fake"
 	"causeway/kvstore/journal"
 	"causeway/lb/routing"
