@@ -31,7 +31,9 @@ type aliasError struct{ error }
 
 // aliasesFor allocates a cluster's aliases, given the records of all other
 // peers. For a new peer, the nodes get the time of wait to name their networks.
-func (l *localCluster) aliasesFor(ctx context.Context, before records.Peer, now preflight.Side, wait time.Duration) (addressplan.Allocation, error) {
+func (l *localCluster) aliasesFor(
+	ctx context.Context, before records.Peer, now preflight.Side, wait time.Duration,
+) (addressplan.Allocation, error) {
 	plan, err := l.addressPlanFor(ctx, now)
 	if err == nil && before.State != records.Connected {
 		err = l.addNodeNetworks(ctx, plan, now.Info, true, wait)

@@ -49,7 +49,9 @@ type Decisions struct {
 //
 // save, if not nil, gets the data to pass as saved after a restart. applied has the
 // records that were in use before it.
-func (d *Decisions) WatchAccess(ctx context.Context, saved []byte, save func([]byte), applied ...records.Peer) <-chan records.Peers {
+func (d *Decisions) WatchAccess(
+	ctx context.Context, saved []byte, save func([]byte), applied ...records.Peer,
+) <-chan records.Peers {
 	if err := d.memory.Load(saved); err != nil {
 		d.Log.Warn("cannot read the saved scopes and disconnects; using those in etcd", "error", err)
 	}

@@ -45,7 +45,9 @@ func (c *cluster) part(other *cluster) {
 func (c *cluster) losePeer(peer string) {
 	ctx := c.t.Context()
 	from := mustGet[peerstore.Snapshot](c.t)(c.records.Read(ctx, peer))
-	must(c.t, c.records.Revoke(ctx, from.Record.User))
+	if from.Record != nil {
+		must(c.t, c.records.Revoke(ctx, from.Record.User))
+	}
 	must(c.t, c.Store.Txn(ctx, nil, []kvstore.Op{
 		{Kind: kvstore.OpDelete, Key: records.PeerKey(peer)}, {Kind: kvstore.OpDelete, Key: peerstore.IntentPrefix + peer},
 		{Kind: kvstore.OpPut, Key: peerstore.NewStoreKey, Value: []byte("{}")},

@@ -99,7 +99,9 @@ func (c *connect) ownSideOn(path records.PathChoice) preflight.Side {
 }
 
 // conflictsOn returns the conflicts that either cluster finds on a path.
-func (c *connect) conflictsOn(ctx context.Context, path records.PathChoice, resp *rpc.LookResponse) (all []string, err error) {
+func (c *connect) conflictsOn(
+	ctx context.Context, path records.PathChoice, resp *rpc.LookResponse,
+) (all []string, err error) {
 	own := c.ownSideOn(path)
 	if obstacle := preflight.PathObstacle(own, c.issuer, path); obstacle != "" {
 		return []string{obstacle}, nil

@@ -124,7 +124,9 @@ type holderClient struct {
 	dialer  nodelink.HolderDialer
 }
 
-func newHolderClient(cfg *Config, n *peernet.Network, auth *nodelink.Authenticator, holders *holderDirectory) *holderClient {
+func newHolderClient(
+	cfg *Config, n *peernet.Network, auth *nodelink.Authenticator, holders *holderDirectory,
+) *holderClient {
 	c := &holderClient{Config: cfg, network: n, holders: holders}
 	c.dialer = nodelink.HolderDialer{Auth: auth, Addresses: holders.addresses, Dial: c.dialFromNode}
 	return c

@@ -37,7 +37,9 @@ const hubTimeout = 10 * time.Second
 // hub, but another CA. The hub could otherwise withhold that peer's renewals until
 // its record can be replaced, and then introduce itself under the name. A name
 // that a Peering expects through a hub is reserved likewise.
-func (l *localCluster) checkTakeover(ctx context.Context, own preflight.Side, name string, authority pki.Fingerprint) error {
+func (l *localCluster) checkTakeover(
+	ctx context.Context, own preflight.Side, name string, authority pki.Fingerprint,
+) error {
 	entry, err := l.Store.Get(ctx, tokens.GuestsPrefix+tokens.PeeringGuest+name)
 	if err != nil && !errors.Is(err, kvstore.ErrNotFound) {
 		return fmt.Errorf("cluster %s cannot read its etcd: %w", own.Info.Name, err)

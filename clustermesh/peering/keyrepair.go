@@ -51,11 +51,14 @@ func (k *keyRotator) repairKeys(ctx context.Context, peer string) error {
 	k.Log.Info("sending the gossip keys to a peer that has older ones", "cluster", peer)
 	// If the peer was rebuilt, its old disks have these keys, and it has forgotten any
 	// rotation that was due.
-	return errors.Join(k.rings.sendRing(ctx, p.Peer, req), k.Store.Put(ctx, gossipkeys.ExpiryKey, gossipkeys.ExposedExpiry(k.Now())))
+	return errors.Join(k.rings.sendRing(ctx, p.Peer, req),
+		k.Store.Put(ctx, gossipkeys.ExpiryKey, gossipkeys.ExposedExpiry(k.Now())))
 }
 
 // describePeer returns the first member of a peer's survey, which is the peer.
-func (k *keyRotator) describePeer(ctx context.Context, p records.Peer, covered []string) (theirs mergeplan.Member, err error) {
+func (k *keyRotator) describePeer(
+	ctx context.Context, p records.Peer, covered []string,
+) (theirs mergeplan.Member, err error) {
 	ctx, cancel := k.client.network.WithTimeout(ctx, p.Name(), requestTimeout, rtt.Request)
 	defer cancel()
 	err = k.client.call(ctx, p, func(l *rpc.Link) error {

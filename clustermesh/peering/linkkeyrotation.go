@@ -55,7 +55,9 @@ func rekeyed(keys []records.LinkKey, step rpc.RekeyRequest_Step, key records.Lin
 	return slices.Insert(others, 0, used)
 }
 
-func applyRekey(ctx context.Context, r *peerstore.Store, p records.Peer, step rpc.RekeyRequest_Step, key records.LinkKey) error {
+func applyRekey(
+	ctx context.Context, r *peerstore.Store, p records.Peer, step rpc.RekeyRequest_Step, key records.LinkKey,
+) error {
 	return r.Update(ctx, p, func(p *records.Peer) {
 		if p.Transit != nil {
 			p.Transit.Keys = rekeyed(p.Transit.Keys, step, key)
@@ -107,7 +109,9 @@ func (h *Holder) rekey(ctx context.Context, p records.Peer) error {
 }
 
 // requestRekey retries, because a step may close the link that carries its response.
-func (c *peerClient) requestRekey(ctx context.Context, p records.Peer, step rpc.RekeyRequest_Step, key records.LinkKey) error {
+func (c *peerClient) requestRekey(
+	ctx context.Context, p records.Peer, step rpc.RekeyRequest_Step, key records.LinkKey,
+) error {
 	ctx, cancel := c.network.WithTimeout(ctx, p.Name(), restrictTimeout, linkTrips+rtt.Request)
 	defer cancel()
 	for {

@@ -103,7 +103,8 @@ const networksPerMessage = 500
 func agentMethods(local *localCluster, auth *nodelink.Authenticator, client *peerClient, d *Decisions) rpc.LocalHandler {
 	admit := func(c nodelink.Caller, method string) error {
 		if !c.HasCAKey && (c.Node == "" || method != methodIntents) {
-			return rpc.Reject(codes.PermissionDenied, rpc.Refusal_UNKNOWN, "the request is only for the cluster's CA holder")
+			return rpc.Reject(codes.PermissionDenied, rpc.Refusal_UNKNOWN,
+				"the request is only for the cluster's CA holder")
 		}
 		return nil
 	}

@@ -149,7 +149,9 @@ func (r *locator) relocate(ctx context.Context, name string, own *rpc.LocateRequ
 // locateTimeout leaves a Relocate time for its probes, or for asking other peers.
 const locateTimeout = 6 * time.Second
 
-func (r *locator) locate(ctx context.Context, p records.Peer, req *rpc.LocateRequest) (advertised *rpc.LocateResponse, err error) {
+func (r *locator) locate(
+	ctx context.Context, p records.Peer, req *rpc.LocateRequest,
+) (advertised *rpc.LocateResponse, err error) {
 	trips := rtt.Request
 	if len(req.GetTransit()) > 0 {
 		trips *= 2 // the peer calls back to confirm new addresses

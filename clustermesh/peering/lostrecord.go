@@ -27,7 +27,8 @@ func (v *server) checkLost(ctx context.Context, peer, user string) error {
 		return nil
 	case isNew || restored || s.Lost:
 	case s.Record != nil && s.Record.User == user, s.Record == nil && v.Follows != nil && v.Follows(peer, user):
-		return rpc.Reject(codes.Unavailable, rpc.Refusal_UNKNOWN, "its etcd currently has no record of this cluster; try again")
+		return rpc.Reject(codes.Unavailable, rpc.Refusal_UNKNOWN,
+			"its etcd currently has no record of this cluster; try again")
 	default:
 		return nil
 	}

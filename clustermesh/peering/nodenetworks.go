@@ -80,7 +80,9 @@ func (l *localCluster) addNodeNetworks(
 }
 
 // collectNetworks returns the nodes' networks, each once.
-func (n *nodePoller) collectNetworks(ctx context.Context, nodes []identity.Node, call networksCall) (all []addressplan.Network) {
+func (n *nodePoller) collectNetworks(
+	ctx context.Context, nodes []identity.Node, call networksCall,
+) (all []addressplan.Network) {
 	var mu sync.Mutex
 	seen := map[addressplan.Network]bool{} // without Use
 

@@ -114,7 +114,9 @@ type nodePoller struct {
 
 // await asks each node at least once, and the lagging ones until timeout has passed.
 // A path change does not wait for dead nodes, which have no traffic to lose.
-func (n *nodePoller) await(ctx context.Context, peer string, want records.Applied, timeout time.Duration) (Followed, error) {
+func (n *nodePoller) await(
+	ctx context.Context, peer string, want records.Applied, timeout time.Duration,
+) (Followed, error) {
 	var f Followed
 	followed := map[string]bool{}
 	running := map[string]bool{}
@@ -163,7 +165,8 @@ func (n *nodePoller) runningNodes(
 			continue
 		}
 		asked++
-		err := n.call(ctx, node, methodMembers, nil, rpc.Each(func(name string) { running[nodelink.Sanitize(name)] = true }))
+		err := n.call(ctx, node, methodMembers, nil,
+			rpc.Each(func(name string) { running[nodelink.Sanitize(name)] = true }))
 		if err != nil {
 			n.Log.Debug("failed to ask a node for the cluster's members", "node", node.Name, "error", err)
 		}

@@ -56,7 +56,8 @@ func (h pathsServer) Reroute(ctx context.Context, req *rpc.RerouteRequest) (*rpc
 		return nil, h.v.localFailure(err)
 	}
 	if !joiner.Path.Path().Indirect() || preflight.PathObstacle(joiner, own, joiner.Path) != "" {
-		return nil, rpc.Reject(codes.FailedPrecondition, rpc.Refusal_CONFLICT, "it cannot switch to the path %q", joiner.Path)
+		return nil, rpc.Reject(codes.FailedPrecondition, rpc.Refusal_CONFLICT,
+			"it cannot switch to the path %q", joiner.Path)
 	}
 	if err := local.writePath(ctx, &p, joiner.Path, joiner, key); err != nil {
 		return nil, h.v.localFailure(err)
@@ -65,7 +66,9 @@ func (h pathsServer) Reroute(ctx context.Context, req *rpc.RerouteRequest) (*rpc
 }
 
 // writePath changes a record's path, and its aliases to match.
-func (l *localCluster) writePath(ctx context.Context, p *peerstore.StoredPeer, path records.PathChoice, to preflight.Side, key records.LinkKey) error {
+func (l *localCluster) writePath(
+	ctx context.Context, p *peerstore.StoredPeer, path records.PathChoice, to preflight.Side, key records.LinkKey,
+) error {
 	p.SetRoute(to.Route(path, key))
 	return l.writeWithAliases(ctx, &p.Peer, to, []kvstore.Condition{{Key: records.PeerKey(p.Name()), Revision: p.Revision}})
 }

@@ -77,7 +77,9 @@ func NewReconciler(h *Holder) *Reconciler {
 // Reconcile runs one round, and reports the standing of each declaration at least
 // once, but never concurrently. Call it every few seconds: it keeps its own
 // backoff for each peer.
-func (r *Reconciler) Reconcile(ctx context.Context, all []declaration.Declaration, report func(peer string, s declaration.Standing)) {
+func (r *Reconciler) Reconcile(
+	ctx context.Context, all []declaration.Declaration, report func(peer string, s declaration.Standing),
+) {
 	pending, err := r.mark(ctx, all)
 	if err == nil {
 		err = r.notePeers(ctx, all)
@@ -217,7 +219,8 @@ func (r *Reconciler) check(ctx context.Context, t *declarationState, p records.P
 	}
 	switch {
 	case errors.Is(err, records.ErrLeft):
-		t.last = *declaration.NewStanding(declaration.ReasonPeerDisconnected, "cluster %s has disconnected this cluster", t.Peer)
+		t.last = *declaration.NewStanding(declaration.ReasonPeerDisconnected,
+			"cluster %s has disconnected this cluster", t.Peer)
 		return
 	case scopeErr != nil:
 		t.last = *declaration.NewStanding(declaration.ReasonScopeNotApplied, "%s", scopeErr)
@@ -237,7 +240,8 @@ func (r *Reconciler) check(ctx context.Context, t *declarationState, p records.P
 		t.last = *declaration.NewStanding(declaration.ReasonDegraded, "run clustermesh troubleshoot %s: that cluster reports: %s",
 			t.Peer, theirs.Problems[0])
 	default:
-		t.last = *declaration.NewStanding(declaration.ReasonConnected, "connected with cluster %s since %s", t.Peer, records.FormatTime(p.Since))
+		t.last = *declaration.NewStanding(declaration.ReasonConnected,
+			"connected with cluster %s since %s", t.Peer, records.FormatTime(p.Since))
 		t.last.Message += ", path: " + describePath(ctx, r.h.agents, p)
 		if t.Scope.Limited() {
 			t.last.Message += fmt.Sprintf(", scope: %.300s", t.Scope)

@@ -99,9 +99,11 @@ func (r *Reconciler) diagnose(ctx context.Context, t *declarationState, p record
 			"if it was rebuilt, %s", newCA, t.Peer, records.HowToReplace(t.Peer, pinned))
 	case !t.unpairedSince.IsZero() && r.h.Now().Sub(t.unpairedSince) > unpairedGrace:
 		r.h.client.handleRejection(ctx, p, records.ErrLeft)
-		return declaration.NewStanding(declaration.ReasonConnecting, "cluster %s no longer has a record of this cluster: reconnecting", t.Peer)
+		return declaration.NewStanding(declaration.ReasonConnecting,
+			"cluster %s no longer has a record of this cluster: reconnecting", t.Peer)
 	case !errors.Is(cause, nodelink.ErrOtherCA):
-		return declaration.NewStanding(declaration.ReasonPeerUnreachable, "run clustermesh troubleshoot %s: %s", t.Peer, cause)
+		return declaration.NewStanding(declaration.ReasonPeerUnreachable,
+			"run clustermesh troubleshoot %s: %s", t.Peer, cause)
 	case allowed && err != nil:
 		return declaration.NewStanding(declaration.ReasonPeerCAChanged, "spec.replaceCA admits a new CA once cluster %s proves the secret: %s",
 			t.Peer, err)
@@ -168,7 +170,9 @@ func (r *Reconciler) replace(ctx context.Context, p records.Peer, newCA string) 
 		err = r.drop(ctx, p.Name(), true)
 	}
 	if err != nil {
-		return declaration.NewStanding(declaration.ReasonPending, "cannot disconnect the earlier cluster %s: %s", p.Name(), err)
+		return declaration.NewStanding(declaration.ReasonPending,
+			"cannot disconnect the earlier cluster %s: %s", p.Name(), err)
 	}
-	return declaration.NewStanding(declaration.ReasonConnecting, "cluster %s was rebuilt: pairing with its new CA", p.Name())
+	return declaration.NewStanding(declaration.ReasonConnecting,
+		"cluster %s was rebuilt: pairing with its new CA", p.Name())
 }

@@ -65,10 +65,12 @@ func (r *Reconciler) applyScope(ctx context.Context, t *declarationState, p reco
 func (r *Reconciler) onlyNarrow(ctx context.Context, d declaration.Declaration, p records.Peer) *declaration.Standing {
 	if to := p.Scope.Intersect(d.Scope); to != p.Scope {
 		if err := r.h.SetScope(ctx, d.Peer, to); err != nil {
-			return declaration.NewStanding(declaration.ReasonScopeNotApplied, "the connection keeps its scope (%s): %s", p.Scope, err)
+			return declaration.NewStanding(declaration.ReasonScopeNotApplied,
+				"the connection keeps its scope (%s): %s", p.Scope, err)
 		}
 	}
-	return declaration.NewStanding(declaration.ReasonInvalidSpec, "only edits that narrow the scope apply, because %s", d.Unknown)
+	return declaration.NewStanding(declaration.ReasonInvalidSpec,
+		"only edits that narrow the scope apply, because %s", d.Unknown)
 }
 
 // checkFollowed names the nodes that have not applied a declaration's limits yet.

@@ -27,7 +27,8 @@ func contactFailed(self, peer string, left bool, err error) *declaration.Standin
 		return declaration.NewStanding(declaration.ReasonPeerDisconnected, "cluster %s has disconnected this cluster: to reconnect, "+
 			"create the Peering %s there; otherwise delete this one", peer, self)
 	case code == codes.NotFound:
-		return declaration.NewStanding(declaration.ReasonWaitingForPeer, "cluster %s has no Peering named %s yet: create it there", peer, self)
+		return declaration.NewStanding(declaration.ReasonWaitingForPeer,
+			"cluster %s has no Peering named %s yet: create it there", peer, self)
 	case code == codes.FailedPrecondition:
 		return declaration.NewStanding(declaration.ReasonWaitingForPeer, "the Peering %s in cluster %s is not accepted: see its status there",
 			self, peer)

@@ -157,7 +157,8 @@ func (v *server) Verify(req *rpc.VerifyRequest, stream grpc.ServerStreamingServe
 	case v.verifying <- struct{}{}:
 		defer func() { <-v.verifying }()
 	case <-ctx.Done():
-		return rpc.Reject(codes.ResourceExhausted, rpc.Refusal_UNKNOWN, "it is busy running checks for other peers; try again")
+		return rpc.Reject(codes.ResourceExhausted, rpc.Refusal_UNKNOWN,
+			"it is busy running checks for other peers; try again")
 	}
 	var sending sync.Mutex // Send is not safe for concurrent use
 	failed := v.Config.Verify(ctx, p.At(v.Now()), req.GetWait(), func(c peercheck.Check) {

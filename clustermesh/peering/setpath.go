@@ -355,7 +355,9 @@ func (c *pathSwitch) stepAndVerify(
 }
 
 // verify runs the checks of a change's phase on a node.
-func (c *pathChanger) verify(ctx context.Context, p records.Peer, measured time.Duration, report func(peercheck.Check)) error {
+func (c *pathChanger) verify(
+	ctx context.Context, p records.Peer, measured time.Duration, report func(peercheck.Check),
+) error {
 	timeout := prepareTimeout
 	if !p.Change.Preparing() {
 		timeout = trialTimeout(measured)

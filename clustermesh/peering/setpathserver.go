@@ -140,7 +140,9 @@ func (h pathChangeServer) try(p records.Peer, req *rpc.PathStepRequest, stream s
 }
 
 // verify runs the checks of a change's phase, and advances it if they pass.
-func (h pathChangeServer) verify(p records.Peer, rtt time.Duration, next records.PathPhase, stream stepStream) (records.Peer, error) {
+func (h pathChangeServer) verify(
+	p records.Peer, rtt time.Duration, next records.PathPhase, stream stepStream,
+) (records.Peer, error) {
 	ctx := stream.Context()
 	var sending sync.Mutex
 	send := func(e *rpc.PathStepEvent) {

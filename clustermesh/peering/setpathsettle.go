@@ -29,7 +29,9 @@ const (
 )
 
 // modifyChange modifies a record if it still has the change with the given ID.
-func (c *pathChanger) modifyChange(ctx context.Context, of records.Peer, id string, change func(records.Peer) records.Peer) (records.Peer, error) {
+func (c *pathChanger) modifyChange(
+	ctx context.Context, of records.Peer, id string, change func(records.Peer) records.Peer,
+) (records.Peer, error) {
 	return c.records.Modify(ctx, of, func(p records.Peer) (records.Peer, error) {
 		if !p.Changing(id) {
 			return p, peerstore.ErrChangeEnded
@@ -39,7 +41,9 @@ func (c *pathChanger) modifyChange(ctx context.Context, of records.Peer, id stri
 }
 
 // advance moves a change that has not expired from one phase to the next.
-func (c *pathChanger) advance(ctx context.Context, of records.Peer, from, to records.PathPhase, expires time.Time) (records.Peer, error) {
+func (c *pathChanger) advance(
+	ctx context.Context, of records.Peer, from, to records.PathPhase, expires time.Time,
+) (records.Peer, error) {
 	return c.records.Modify(ctx, of, func(p records.Peer) (records.Peer, error) {
 		if !p.Changing(of.Change.ID) || p.Change.Phase != from || p.Change.Expired(c.Now()) {
 			return p, peerstore.ErrChangeEnded
@@ -119,7 +123,9 @@ func (c *pathChanger) settleAlone(ctx context.Context, p records.Peer) error {
 }
 
 // stepOnEitherPath sends an idempotent step over both paths of a change.
-func (c *pathChanger) stepOnEitherPath(ctx context.Context, p records.Peer, req *rpc.PathStepRequest) (*rpc.PathState, error) {
+func (c *pathChanger) stepOnEitherPath(
+	ctx context.Context, p records.Peer, req *rpc.PathStepRequest,
+) (*rpc.PathState, error) {
 	routes := []records.Peer{p}
 	if other := p.Swapped(p.Change.Phase); other.Path != p.Path {
 		routes = append(routes, other)

@@ -15,7 +15,9 @@ import (
 
 // createToken creates a token for the cluster named only, or for any cluster if only is
 // empty.
-func (l *localCluster) createToken(ctx context.Context, store *tokens.Store, o tokens.Options, only string) (tokens.Token, error) {
+func (l *localCluster) createToken(
+	ctx context.Context, store *tokens.Store, o tokens.Options, only string,
+) (tokens.Token, error) {
 	authority, err := l.keys.authority(ctx)
 	if err != nil {
 		return tokens.Token{}, err

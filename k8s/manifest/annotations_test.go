@@ -42,9 +42,3 @@ func annotatedService(annotations map[string]string) *corev1.Service {
 	s.Annotations = maps.Clone(annotations)
 	return s
 }
-
-func plainService(name string) *corev1.Service {
-	return &corev1.Service{
-		Name: name, Spec: corev1.ServiceSpec{Ports: []corev1.ServicePort{{Port: 80}}},
-	}
-}

@@ -3,8 +3,6 @@ package servicerow
 import (
 	"testing"
 
-	corev1 "k8s.io/api/core/v1"
-
 	"causeway/lb"
 )
 
@@ -24,11 +22,5 @@ func TestInvalidAnnotationsDoNotLiftABoundary(t *testing.T) {
 		if warnings := annotate(&row, c.annotations); lb.OnlyClusters(row.Annotations) != c.want || len(warnings) != 1 {
 			t.Errorf("%v becomes %v, with %v", c.annotations, row.Annotations, warnings)
 		}
-	}
-}
-
-func plainService(name string) *corev1.Service {
-	return &corev1.Service{
-		Name: name, Spec: corev1.ServiceSpec{Ports: []corev1.ServicePort{{Port: 80}}},
 	}
 }

@@ -71,7 +71,8 @@ func copyBackendsFor(txn statedb.WriteTxn, cfg *k8s.Config, name lb.Name, now lb
 		return nil
 	}
 	all := cfg.Tables.ListedFrom(txn, cfg.Cluster, exported)
-	return replaceCopies(txn, cfg.Tables, exported, derivedBackends(txn, cfg, &old, all), derivedBackends(txn, cfg, &now, all))
+	return replaceCopies(txn, cfg.Tables, exported, derivedBackends(txn, cfg, &old, all),
+		derivedBackends(txn, cfg, &now, all))
 }
 
 // replaceCopies must run after the backends of the Service original are written.

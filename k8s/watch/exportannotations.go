@@ -26,7 +26,8 @@ func exportedAnnotations(e *v1beta1.ServiceExport, service *corev1.Service) (exp
 		normalized, _ := lb.NormalizeAnnotations(servicerow.OurAnnotations(source.annotations))
 		_, rejected := lb.ValidAnnotations(normalized)
 		if i := slices.IndexFunc(rejected, lb.Rejection.Closes); i >= 0 {
-			closed = fmt.Errorf("%s: %w; the ServiceImport has no backends until this is fixed", source.name, rejected[i].Err)
+			closed = fmt.Errorf("%s: %w; the ServiceImport has no backends until this is fixed", source.name,
+				rejected[i].Err)
 			return lb.WithOnlyClusters(exported, lb.NoClusters), closed
 		}
 		only = only.And(lb.OnlyClusters(source.annotations))

@@ -247,7 +247,9 @@ func (m *mirror) markAll(read statedb.ReadTxn) error {
 
 // reconcile reconciles a service's EndpointSlices, writing only those that differ.
 // It goes on after a rejection: a quota must not keep dead endpoints ready.
-func (m *mirror) reconcile(ctx context.Context, read statedb.ReadTxn, view lb.ServiceView, of mirrorOwner) (rejected error) {
+func (m *mirror) reconcile(
+	ctx context.Context, read statedb.ReadTxn, view lb.ServiceView, of mirrorOwner,
+) (rejected error) {
 	name := of.name
 	m.source.mu.Lock()
 	of.uid = m.source.services.known[name]

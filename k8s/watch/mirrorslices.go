@@ -170,7 +170,8 @@ func hashOf(s *discoveryv1.EndpointSlice) uint64 {
 		put("%s", o.UID)
 	}
 	for _, p := range s.Ports {
-		put("%s %s %d %s", fields.Value(p.Name), fields.Value(p.Protocol), fields.Value(p.Port), fields.Value(p.AppProtocol))
+		put("%s %s %d %s", fields.Value(p.Name), fields.Value(p.Protocol), fields.Value(p.Port),
+			fields.Value(p.AppProtocol))
 	}
 	for _, e := range s.Endpoints {
 		c := e.Conditions

@@ -293,7 +293,9 @@ func (e *etcd) Create(ctx context.Context, key string, value []byte, opts ...kvs
 }
 
 // CompareAndSwap implements Store.
-func (e *etcd) CompareAndSwap(ctx context.Context, key string, revision int64, value []byte, opts ...kvstore.PutOption) error {
+func (e *etcd) CompareAndSwap(
+	ctx context.Context, key string, revision int64, value []byte, opts ...kvstore.PutOption,
+) error {
 	conds := []kvstore.Condition{{Key: key, Revision: revision}}
 	return e.write(ctx, "compare and swap", key, conds, []kvstore.Op{txn.PutOp(key, value, opts)})
 }

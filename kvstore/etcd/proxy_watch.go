@@ -33,7 +33,8 @@ func (p *proxyService) Watch(stream pb.Watch_WatchServer) error {
 	prefix := string(create.GetKey())
 	end := string(create.GetRangeEnd())
 	if !strings.HasPrefix(prefix, kvstore.Prefix) || end != clientv3.GetPrefixRangeEnd(prefix) || create.StartRevision <= 0 {
-		return status.Errorf(codes.InvalidArgument, "want a watch on a prefix under %s, with a start revision", kvstore.Prefix)
+		return status.Errorf(codes.InvalidArgument, "want a watch on a prefix under %s, with a start revision",
+			kvstore.Prefix)
 	}
 	h, release, err := s.useHistory(create.StartRevision)
 	if err != nil {

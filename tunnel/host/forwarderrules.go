@@ -80,7 +80,8 @@ func isClientFlow(ep identity.Endpoint, flow *netlink.ConntrackFlow) bool {
 // dropUnlisted deletes those from conntrack, so that their next packet is rejected.
 func dropUnlisted(ep identity.Endpoint) error {
 	for _, a := range ep.Addresses() {
-		_, err := netlink.ConntrackDeleteFilters(netlink.ConntrackTable, netlink.InetFamily(rtnl.FamilyOf(a)), unlistedFlows{ep})
+		_, err := netlink.ConntrackDeleteFilters(netlink.ConntrackTable, netlink.InetFamily(rtnl.FamilyOf(a)),
+			unlistedFlows{ep})
 		if err != nil {
 			return fmt.Errorf("delete connections, which needs the kernel module nf_conntrack_netlink: %w", err)
 		}

@@ -161,7 +161,8 @@ func clusterIPChains(clusterIPs []netip.Addr) []chain {
 // IP. The primary plugin would otherwise masquerade them, with an address that
 // the peer does not accept from this node.
 func (cfg GatewayRulesConfig) keepSource(family byte) rule {
-	return slices.Concat(isGateway(), linkIs(expr.CmpOpEq, cmp.Or(cfg.Tunnel, vxlan.DefaultName)+"\x00"), toOwnSource(family))
+	return slices.Concat(isGateway(), linkIs(expr.CmpOpEq, cmp.Or(cfg.Tunnel, vxlan.DefaultName)+"\x00"),
+		toOwnSource(family))
 }
 
 // addressField locates the source IP in a header. The destination follows it.

@@ -234,7 +234,8 @@ func (p *Plan) Free(like netip.Prefix, taken []netip.Prefix) netip.Prefix {
 // that occupy it.
 func (p *Plan) poolExhausted(cluster string, real netip.Prefix) error {
 	pool := slices.DeleteFunc(slices.Clone(p.Pool), func(q netip.Prefix) bool { return q.Addr().Is4() != real.Addr().Is4() })
-	networks := slices.DeleteFunc(slices.Clone(p.Networks), func(n Network) bool { return !records.OverlapsAny(n.Range, pool) })
+	networks := slices.DeleteFunc(slices.Clone(p.Networks),
+		func(n Network) bool { return !records.OverlapsAny(n.Range, pool) })
 	slices.SortStableFunc(networks, func(a, b Network) int { return cmp.Compare(a.Range.Bits(), b.Range.Bits()) })
 	var uses strings.Builder
 	for _, n := range networks[:min(len(networks), 2)] {

@@ -183,7 +183,9 @@ func (r *Store) Revoke(ctx context.Context, user string) error {
 
 // Modify writes change's version of a connection's record, and retries if another
 // write comes in between.
-func (r *Store) Modify(ctx context.Context, of records.Peer, change func(records.Peer) (records.Peer, error)) (records.Peer, error) {
+func (r *Store) Modify(
+	ctx context.Context, of records.Peer, change func(records.Peer) (records.Peer, error),
+) (records.Peer, error) {
 	for {
 		p, found, err := r.Get(ctx, of.Name())
 		if err == nil && (!found || p.Connection() != of.Connection()) {

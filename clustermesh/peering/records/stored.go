@@ -14,9 +14,7 @@ import (
 	"causeway/kvstore"
 )
 
-// Only the cluster's own agents can read keys under kvstore.PrivatePrefix.
-
-// PeersPrefix has the record of each peer.
+// PeersPrefix has the record of each peer. Only the cluster's own agents can read it.
 const PeersPrefix = kvstore.PrivatePrefix + "peers/"
 
 // PeerKey returns the etcd key of a peer's record.

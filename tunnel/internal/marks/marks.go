@@ -61,7 +61,8 @@ func IsPodRoute(message []byte) bool {
 	return hasMetric && slices.ContainsFunc(attrs, func(a syscall.NetlinkRouteAttr) bool {
 		ip, _ := netip.AddrFromSlice(a.Value)
 		to := netip.PrefixFrom(ip, int(m.Dst_len))
-		return a.Attr.Type == unix.RTA_DST && to.IsSingleIP() && !slices.ContainsFunc(identity.MeshTunnelRanges, to.Overlaps)
+		return a.Attr.Type == unix.RTA_DST && to.IsSingleIP() && !slices.ContainsFunc(identity.MeshTunnelRanges,
+			to.Overlaps)
 	})
 }
 
