@@ -78,7 +78,8 @@ func (l *localCluster) addressPlanFor(ctx context.Context, now preflight.Side) (
 		if err != nil {
 			return nil, err
 		}
-		plan.Networks, plan.Local = append(plan.Networks, networks...), networks
+		plan.Networks = append(plan.Networks, networks...)
+		plan.Local = networks
 	}
 	return plan, nil
 }

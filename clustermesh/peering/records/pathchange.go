@@ -129,7 +129,8 @@ func (p Peer) WithChange(change PathChange, target Route) Peer {
 	if p.Transit != nil && target.Transit != nil {
 		target.Transit.Keys = p.Transit.Keys
 	}
-	change.Phase, change.Other = PhasePrepared, target
+	change.Phase = PhasePrepared
+	change.Other = target
 	p.Change = &change
 	return p
 }

@@ -18,14 +18,14 @@ var heavy = []struct {
 }{
 	{
 		prefix:  "go.etcd.io/etcd/server",
-		folders: []string{"cmd/...", "kvstore/server", "testbed/bench/..."},
+		folders: []string{"cmd/...", "k8s/internal/apitest", "kvstore/server", "testbed/bench/..."},
 		instead: "dial an etcd with kvstore/etcd, or use kvstore/fake",
 	},
 	{
 		prefix: "k8s.io/client-go",
 		folders: []string{
-			"agent", "agent/internal/health", "agent/internal/gate", "agent/internal/gateway/objects", "agent/internal/inspectkeys",
-			"agent/internal/pods", "agent/internal/policies", "agent/internal/proxy", "agent/internal/server", "agent/internal/services", "cmd/...", "controller/...",
+			"agent", "agent/internal/health", "agent/internal/gate", "agent/internal/gateway/objects",
+			"agent/internal/pods", "agent/internal/policies", "agent/internal/server", "agent/internal/services", "cmd/...", "controller/...",
 			"deploy/...", "k8s/gatewaycheck", "k8s/...", "testbed", "k8s/uiaccess",
 			"agent/host/hostgroup", "agent/internal/hostservices", "testbed/saveddata/...",
 		},

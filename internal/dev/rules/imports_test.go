@@ -54,7 +54,7 @@ var layers = []layer{
 
 	// Simulation and fault injection, the binary, and code that is not shipped.
 	{folders: "testbed clustermesh/gossip/sim datapath/fault", uses: "agent k8s/controller k8s/install"},
-	{folders: "cmd", uses: "testbed"},
+	{folders: "cmd", uses: "testbed kvstore/server"},
 	{folders: "internal/dev testbed/e2e testbed/bench testbed/clients", uses: "cmd deploy"},
 	{folders: "k8s/internal/apitest tunnel/internal/tunneltest", uses: "internal/dev"},
 }
