@@ -227,7 +227,7 @@ func (t traffic) failing() (all []*demand) {
 }
 
 // trafficProblem describes a failing target.
-func (m *mesh) trafficProblem(d *demand, window time.Duration) *problem {
+func (m *mesh) trafficProblem(d *demand, window time.Duration) *problemCard {
 	clients := d.failingClients()
 	var names, kinds []string
 	var failed flow.Tally
@@ -238,7 +238,7 @@ func (m *mesh) trafficProblem(d *demand, window time.Duration) *problem {
 	for _, c := range failureCounts(failed.Failures) {
 		kinds = append(kinds, c.Text)
 	}
-	p := &problem{Key: elementID("traffic", d.target), Title: d.name(), Tone: warn, subject: d.name()}
+	p := &problemCard{Key: elementID("traffic", d.target), Title: d.name(), Tone: warn, subject: d.name()}
 	p.add(problemMessage{Text: fmt.Sprintf("Failures in the last %s: %s. From %s.",
 		period(window), strings.Join(kinds, ", "), some(names))})
 	p.denials = d.severity() == onlyDenials

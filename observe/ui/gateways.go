@@ -359,12 +359,12 @@ func certificateRowOf(c api.GatewayCertificate, now time.Time) certificateRow {
 
 // gatewayProblems reports the failures that leave no failed request: a client
 // rejects the certificate, or a route is not accepted and its requests get 404.
-func (m *mesh) gatewayProblems(lists []result[api.GatewayList]) (all []*problem) {
-	certificates := &problem{
+func (m *mesh) gatewayProblems(lists []result[api.GatewayList]) (all []*problemCard) {
+	certificates := &problemCard{
 		Key: "certificates", Title: "A gateway's certificate is not valid", Tone: bad, Link: "/gateways",
 		Advice: "Renew the certificate in the Secret.",
 	}
-	objects := &problem{Key: "gateway-objects", Title: "A gateway or route has a problem", Tone: warn,
+	objects := &problemCard{Key: "gateway-objects", Title: "A gateway or route has a problem", Tone: warn,
 		Link: "/gateways"}
 	for i, res := range lists {
 		if time.Since(res.at) > gatewaysAge+fetchTimeout {
@@ -388,5 +388,5 @@ func (m *mesh) gatewayProblems(lists []result[api.GatewayList]) (all []*problem)
 			objects.Command = cmp.Or(objects.Command, m.command(cluster.Name, "gateway", "list"))
 		}
 	}
-	return slices.DeleteFunc([]*problem{certificates, objects}, func(p *problem) bool { return len(p.Messages) == 0 })
+	return slices.DeleteFunc([]*problemCard{certificates, objects}, func(p *problemCard) bool { return len(p.Messages) == 0 })
 }

@@ -23,17 +23,17 @@ type health struct {
 	Title, Subtitle string
 	// Lead is the problem that Title names, if an agent reports it. Services are then
 	// those that are down or have failed over, and MoreServices counts the rest.
-	Lead         *problem
+	Lead         *problemCard
 	Services     []eventRow
 	MoreServices int
 	// Problems are those that Lead does not explain.
-	Problems []*problem
+	Problems []*problemCard
 	// silent are the sources whose failure is one of Lead's consequences.
 	silent []*source
 }
 
-// problem holds all messages about one cause.
-type problem struct {
+// problemCard holds all messages about one cause.
+type problemCard struct {
 	Key, ID, Title, Advice, Command, Link string
 	Tone                                  tone
 	Messages, More                        []problemMessage
@@ -58,7 +58,7 @@ type problemMessage struct {
 	Text string
 }
 
-func (m *mesh) health(clusters []clusterCard, services serviceTable, others ...*problem) health {
+func (m *mesh) health(clusters []clusterCard, services serviceTable, others ...*problemCard) health {
 	var h health
 	in := m.incident()
 	if !m.stale {
@@ -69,7 +69,7 @@ func (m *mesh) health(clusters []clusterCard, services serviceTable, others ...*
 		h.addSilentAgents(m)
 	}
 
-	causes := slices.DeleteFunc(in.causes, func(p *problem) bool { return p == h.Lead })
+	causes := slices.DeleteFunc(in.causes, func(p *problemCard) bool { return p == h.Lead })
 	h.Problems = slices.Concat(causes, others, m.serviceProblems(services))
 	sortByTone(h.Problems)
 
@@ -93,8 +93,8 @@ func (h health) ListsServices() bool {
 }
 
 // sortByTone puts failures before warnings.
-func sortByTone(problems []*problem) {
-	slices.SortStableFunc(problems, func(a, b *problem) int { return cmp.Compare(a.Tone, b.Tone) }) // "bad" < "warn"
+func sortByTone(problems []*problemCard) {
+	slices.SortStableFunc(problems, func(a, b *problemCard) int { return cmp.Compare(a.Tone, b.Tone) }) // "bad" < "warn"
 }
 
 func (h *health) setTitle(m *mesh, clusters []clusterCard, services serviceTable) {
@@ -135,7 +135,7 @@ func (h *health) setTitle(m *mesh, clusters []clusterCard, services serviceTable
 		}
 	case len(failed) > 0:
 		h.Tone, h.Title = bad, some(failed)
-	case len(h.Problems) > 0 && !slices.ContainsFunc(h.Problems, func(p *problem) bool { return p.subject == "" }):
+	case len(h.Problems) > 0 && !slices.ContainsFunc(h.Problems, func(p *problemCard) bool { return p.subject == "" }):
 		h.Tone, h.Title = h.Problems[0].Tone, trafficTitle(h.Problems)
 	case len(h.Problems) > 0 && h.Problems[0].Tone == bad:
 		h.Tone, h.Title = bad, "The mesh has "+plural(len(h.Problems), "problem")
@@ -155,7 +155,7 @@ func (h *health) setTitle(m *mesh, clusters []clusterCard, services serviceTable
 }
 
 // trafficTitle names the failures, or else the denials.
-func trafficTitle(problems []*problem) string {
+func trafficTitle(problems []*problemCard) string {
 	var subjects []string
 	for _, p := range problems {
 		if p.denials == problems[0].denials && !slices.Contains(subjects, p.subject) {
@@ -171,7 +171,7 @@ func trafficTitle(problems []*problem) string {
 	return "Traffic to " + strings.Join(subjects, " and ") + " is failing"
 }
 
-func (p *problem) add(message problemMessage) {
+func (p *problemCard) add(message problemMessage) {
 	switch {
 	case len(p.Messages) < shownMessages:
 		p.Messages = append(p.Messages, message)
@@ -183,17 +183,17 @@ func (p *problem) add(message problemMessage) {
 }
 
 // serviceProblems returns what agents report about Services, and then what flows show.
-func (m *mesh) serviceProblems(t serviceTable) (all []*problem) {
+func (m *mesh) serviceProblems(t serviceTable) (all []*problemCard) {
 	reported := map[string]bool{}
 	for _, row := range t.failing[:min(len(t.failing), shownServiceProblems)] {
-		reported[row.Name], all = true, append(all, &problem{
+		reported[row.Name], all = true, append(all, &problemCard{
 			Key: elementID("service", row.Name), Title: "Service " + row.Name, Tone: bad,
 			Link: link("/service", "name", row.Name), Messages: []problemMessage{{Text: row.Problem}},
 			Command: m.command(row.reporter, "troubleshoot", "service/"+row.Name),
 		})
 	}
 	if more := len(t.failing) - len(all); more > 0 {
-		all = append(all, &problem{
+		all = append(all, &problemCard{
 			Key: "more-services", Title: plural(more, "more Service") + " with problems", Tone: bad, Link: "/services",
 		})
 	}
@@ -201,7 +201,7 @@ func (m *mesh) serviceProblems(t serviceTable) (all []*problem) {
 	for i, d := range failing {
 		p := m.trafficProblem(d, t.traffic.window)
 		if i == shownServiceProblems && len(failing) > i+1 {
-			return append(all, &problem{
+			return append(all, &problemCard{
 				Key: "more-traffic", Title: plural(len(failing)-i, "more destination") + " with failures", Tone: p.Tone,
 				Link: link("/flows", "failure", string(outcome.AnyFailure)), subject: "others", denials: p.denials,
 			})

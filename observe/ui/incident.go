@@ -16,7 +16,7 @@ const troubleRows = 8
 // someone on call needs it.
 type outage struct {
 	// causes has the most serious first.
-	causes []*problem
+	causes []*problemCard
 	// services are down or have failed over, in that order. moreServices counts those
 	// that the agents left out.
 	services     []api.Event
@@ -25,7 +25,7 @@ type outage struct {
 
 // incident merges the causes that have the same title.
 func (m *mesh) incident() (in outage) {
-	byTitle := map[string]*problem{}
+	byTitle := map[string]*problemCard{}
 	for _, v := range m.views {
 		reported := incident.Of(v.status)
 		in.services = append(in.services, reported.Services...)
@@ -50,9 +50,9 @@ func (m *mesh) incident() (in outage) {
 
 // causeProblem gives a cause that is only a problem's message the title of its kind, and
 // makes the message its Detail.
-func (m *mesh) causeProblem(v view, cause *incident.Cause) *problem {
+func (m *mesh) causeProblem(v view, cause *incident.Cause) *problemCard {
 	kind := cmp.Or(remedies[cause.ID], otherRemedy)
-	p := &problem{ID: cause.ID, Title: cause.Title, Tone: warn}
+	p := &problemCard{ID: cause.ID, Title: cause.Title, Tone: warn}
 	if slices.ContainsFunc(v.status.ProblemDetails, func(p api.Problem) bool { return p.Message == cause.Title }) {
 		p.Title = kind.title
 		p.Advice = kind.advice
@@ -69,7 +69,7 @@ func (m *mesh) causeProblem(v view, cause *incident.Cause) *problem {
 }
 
 // addReport adds one cluster's report of the cause.
-func (p *problem) addReport(from clusterTag, cause incident.Cause) {
+func (p *problemCard) addReport(from clusterTag, cause incident.Cause) {
 	if !cause.Degraded {
 		p.Tone = bad
 	}
@@ -90,7 +90,7 @@ func (p *problem) addReport(from clusterTag, cause incident.Cause) {
 	}
 }
 
-func (p *problem) addConsequence(message problemMessage) {
+func (p *problemCard) addConsequence(message problemMessage) {
 	switch {
 	case slices.Contains(p.Consequences, message):
 	case len(p.Consequences) < maxMessages:
@@ -105,7 +105,7 @@ const nodeDown = "node-down"
 
 // lead returns the problem to start with, or nil if the agents report none. A troubled
 // Service comes before a cause that only degrades the mesh, and may be unrelated.
-func (in outage) lead(m *mesh) *problem {
+func (in outage) lead(m *mesh) *problemCard {
 	for _, cause := range in.causes {
 		if cause.Tone == bad || cause.ID == nodeDown {
 			return cause
@@ -120,7 +120,7 @@ func (in outage) lead(m *mesh) *problem {
 	}
 
 	first := in.services[0]
-	return &problem{
+	return &problemCard{
 		Title: first.Describe(), Tone: eventTone(first), Since: first.At,
 		Link:    link("/service", "name", first.Subject()),
 		Command: m.command(first.Cluster, "troubleshoot", "service/"+first.Subject()),

@@ -43,7 +43,7 @@ type serviceView struct {
 	Latency          percentiles
 	Failures         []failureCount
 	// Failing is set if the failures are a problem on the overview.
-	Failing *problem
+	Failing *problemCard
 	// NoTraffic says why there are no rates, and Period what they cover.
 	NoTraffic, Period string
 	Clients           []edgeRow
