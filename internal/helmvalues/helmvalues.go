@@ -1,6 +1,3 @@
-// Package helmvalues rewords messages for a cluster that Helm manages. Other
-// packages name the flags of "clustermesh install" and "clustermesh upgrade",
-// and it replaces them with the chart's values.
 package helmvalues
 
 import (
@@ -16,20 +13,19 @@ const (
 	// flagPattern matches a flag, its argument if that is not prose, and a colon.
 	flagPattern = `--([a-z0-9]+(?:-[a-z0-9]+)*)(-\*)?` +
 		`(?:=(\w+)| ([0-9]+|N|cni|chained|on|all|loadbalancer|nodeport)\b)?(:)?`
-	upgrade = "clustermesh upgrade"
 )
 
 var (
 	flagInProse = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`(pass )?` + flagPattern) })
 	command     = sync.OnceValue(func() *regexp.Regexp {
-		return regexp.MustCompile(`([Rr]un )?` + upgrade + `(?: --context [\w.-]+)?(?: ` + flagPattern + `)?`)
+		return regexp.MustCompile(`([Rr]un )?` + cliUpgrade + `(?: --context [\w.-]+)?(?: ` + flagPattern + `)?`)
 	})
 )
 
-// Advice replaces each "clustermesh upgrade" in a message with its equivalent
+// rewordCommands replaces each "clustermesh upgrade" in a message with its equivalent
 // for Helm. It leaves the flags of other commands alone.
-func Advice(text string) string {
-	if !strings.Contains(text, upgrade) {
+func rewordCommands(text string) string {
+	if !strings.Contains(text, cliUpgrade) {
 		return text
 	}
 	return command().ReplaceAllStringFunc(text, func(match string) string {
@@ -45,10 +41,10 @@ func Advice(text string) string {
 	})
 }
 
-// Reword is Advice for the installer's own messages, in which every flag is one
-// of "clustermesh install".
+// Reword words the installer's own messages and option descriptions for Helm. Every flag
+// in them is one of "clustermesh install". Other packages use an [Upgrade].
 func Reword(text string) string {
-	text = flagInProse().ReplaceAllStringFunc(Advice(text), func(match string) string {
+	text = flagInProse().ReplaceAllStringFunc(rewordCommands(text), func(match string) string {
 		m := flagInProse().FindStringSubmatch(match)
 		value, ok := setting(m[2:])
 		switch {
@@ -72,20 +68,14 @@ func setting(m []string) (text string, ok bool) {
 	wildcard := m[1]
 	argument := cmp.Or(m[2], m[3])
 	colon := m[4]
-	option := installopt.ByFlag(flag)
-	value := option.Value
-	ok = option.Value != ""
-	_, isBool := option.Default.(bool)
+	value := installopt.ByFlag(flag).Value
 	switch {
 	case wildcard != "":
-		return value[:strings.LastIndexByte(value, '.')+1] + "*" + colon, ok
-	case argument == "" && colon == "" && isBool:
-		argument = "true"
-	case flag == "transit":
-		argument = map[string]string{"loadbalancer": "LoadBalancer", "nodeport": "NodePort"}[argument]
+		return value[:strings.LastIndexByte(value, '.')+1] + "*" + colon, value != ""
+	case argument == "" && colon != "":
+		return value + colon, value != ""
 	}
-	if argument != "" {
-		value += "=" + argument
-	}
-	return value + colon, ok
+
+	text, ok = assignment(flag, argument)
+	return text + colon, ok
 }

@@ -1,16 +1,12 @@
 package helmvalues
 
 import (
-	"encoding/json"
-	"net/http"
-	"net/http/httptest"
 	"os"
 	"path/filepath"
-	"strings"
 	"testing"
 )
 
-func TestAdvice(t *testing.T) {
+func TestRewordCommands(t *testing.T) {
 	for text, want := range map[string]string{
 		"run clustermesh upgrade --max-backends N":                "set the Helm value limits.backends=N",
 		"migrate with clustermesh upgrade --node-credentials, or": "migrate with the Helm value nodeCredentials=true, or",
@@ -22,7 +18,7 @@ func TestAdvice(t *testing.T) {
 		"run clustermesh upgrade --new-authority":     "",
 		"run clustermesh connectivity test --image X": "",
 	} {
-		if got := Advice(text); got != want && (want != "" || got != text) {
+		if got := rewordCommands(text); got != want && (want != "" || got != text) {
 			t.Errorf("%q became %q, want %q", text, got, want)
 		}
 	}
@@ -45,31 +41,41 @@ func TestReword(t *testing.T) {
 	}
 }
 
-func TestHandlerFollowsAHandover(t *testing.T) {
+func TestUpgradeFollowsAHandover(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "detected.yaml")
 	t.Setenv(DetectedEnv, file)
-	handler := Handler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		w.Header().Set("Content-Type", r.URL.Query().Get("type"))
-		if err := json.NewEncoder(w).Encode("run clustermesh upgrade --aliases"); err != nil {
-			t.Error(err)
-		}
-		if err := http.NewResponseController(w).Flush(); err != nil {
-			t.Error(err)
-		}
-	}))
-	want := func(contentType, text string) {
-		t.Helper()
-		response := httptest.NewRecorder()
-		handler.ServeHTTP(response, httptest.NewRequest(http.MethodGet, "/?type="+contentType, nil))
-		if got := response.Body.String(); !strings.Contains(got, text) {
-			t.Errorf("%s: got %s, want %q", contentType, got, text)
+	sentinel := Errorf("it is off: %v", Run("aliases", ""))
+	cases := []struct {
+		upgrade   Upgrade
+		cli, helm string
+	}{
+		{Run("max-backends", "N"), "run clustermesh upgrade --max-backends N", "set the Helm value limits.backends=N"},
+		{Option("node-credentials", ""), "clustermesh upgrade --node-credentials", "the Helm value nodeCredentials=true"},
+		{Option("vxlan-port", ""), "clustermesh upgrade --vxlan-port", "the Helm value vxlanPort"},
+		{
+			Option("transit", "loadbalancer"),
+			"clustermesh upgrade --transit loadbalancer", "the Helm value transit.service=LoadBalancer",
+		},
+		{Run("new-authority", ""), "run clustermesh upgrade --new-authority", "run clustermesh upgrade --new-authority"},
+		{Reapply(), "run clustermesh upgrade", "run helm upgrade"},
+		{Upgrade{}, "", ""},
+	}
+
+	for _, c := range cases {
+		if got := c.upgrade.String(); got != c.cli {
+			t.Errorf("got %q, want %q", got, c.cli)
 		}
 	}
-	want("application/json", "--aliases")
+
 	if err := os.WriteFile(file, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	want("application/json", `"set the Helm value aliases"`)
-	want("application/x-ndjson", `"set the Helm value aliases"`)
-	want("application/octet-stream", "--aliases")
+	for _, c := range cases {
+		if got := c.upgrade.String(); got != c.helm {
+			t.Errorf("got %q, want %q", got, c.helm)
+		}
+	}
+	if got := sentinel.Error(); got != "it is off: set the Helm value aliases" {
+		t.Errorf("the error is %q", got)
+	}
 }
