@@ -11,6 +11,7 @@ import (
 
 	"causeway/internal/cilium"
 	"causeway/internal/l4"
+	"causeway/internal/problem"
 	"causeway/lb"
 )
 
@@ -98,9 +99,9 @@ func TestWriterOfServiceImports(t *testing.T) {
 		s, _ := benchSource(t)
 		imported := &v1beta1.ServiceImport{
 			Namespace: cart.Namespace, Name: cart.Name, Annotations: map[string]string{annotationDerived: c.derived}}
-		var problems []string
+		var problems problem.List
 		m := &multicluster{
-			Source: s, cfg: MirrorConfig{Report: func(now []string) { problems = now }}, dirty: map[lb.Name]struct{}{},
+			Source: s, cfg: MirrorConfig{Report: func(now problem.List) { problems = now }}, dirty: map[lb.Name]struct{}{},
 			imports: map[lb.Name]*v1beta1.ServiceImport{derivedName(imported): imported},
 			cilium:  &ciliumWatch{configs: c.configs, agents: map[string]corev1.PodSpec{}},
 		}

@@ -206,7 +206,7 @@ func (in inspectionObjects) Root(ctx context.Context) (*inspection.Root, error) 
 	switch err := in.get(secretPath(in.cfg.Namespace, inspection.RootName), &secret); {
 	case apierrors.IsNotFound(err):
 		return nil, inspection.Rejection("Secret " + in.cfg.Namespace + "/" + inspection.RootName +
-			" does not exist: run clustermesh upgrade")
+			" does not exist: run clustermesh upgrade, or upgrade the Helm release")
 	case err != nil:
 		return nil, err
 	case in.cfg.Upstream:

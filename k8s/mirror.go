@@ -15,6 +15,7 @@ import (
 
 	"causeway/clustermesh/table"
 	"causeway/identity"
+	"causeway/internal/problem"
 	"causeway/lb"
 )
 
@@ -57,7 +58,7 @@ type MirrorConfig struct {
 	// from it has yet to finish, and returns a channel that is closed on a change.
 	Handover func() (unfinished bool, changed <-chan struct{})
 	// Report gets all lasting failures of both when they change. It must not block.
-	Report func(problems []string)
+	Report func(problem.List)
 }
 
 // Mirror writes the remote endpoints of this cluster's global services as

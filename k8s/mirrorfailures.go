@@ -2,13 +2,13 @@ package k8s
 
 import (
 	"fmt"
-	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"sigs.k8s.io/mcs-api/pkg/apis/v1beta1"
 
+	"causeway/internal/problem"
 	"causeway/lb"
 )
 
@@ -70,23 +70,22 @@ func reportFailures(s *Source, cfg MirrorConfig) {
 		return
 	}
 	var imports writeFailures
-	var messages []string
+	var problems problem.List
 	if m := s.activeMulticluster; m != nil {
 		imports = m.failures
 		if m.overdue {
-			messages = append(messages, importsLeftToCilium)
+			problems = append(problems, problem.New(problem.Import, importsLeftToCilium))
 		}
 	}
-	for _, f := range imports {
+	for key, f := range imports {
 		if f.err != nil {
-			messages = append(messages, f.message)
+			problems = append(problems, problem.New(problem.Import, "%s", f.message).About(problem.Service, key))
 		}
 	}
 	for key, f := range s.activeMirror.sliceFailures() {
 		if f.err != nil && imports[key].err == nil {
-			messages = append(messages, f.message)
+			problems = append(problems, problem.New(problem.Import, "%s", f.message).About(problem.Service, key))
 		}
 	}
-	slices.Sort(messages)
-	cfg.Report(messages)
+	cfg.Report(problems.Sorted())
 }

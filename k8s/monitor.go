@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"io"
 	"log/slog"
 	"maps"
@@ -20,6 +19,7 @@ import (
 	"k8s.io/client-go/rest"
 	"k8s.io/klog/v2"
 
+	"causeway/internal/problem"
 	"causeway/internal/wait"
 )
 
@@ -79,8 +79,8 @@ func (s *Source) Status() Status {
 	return status
 }
 
-// Problems returns the current problems, one sentence each.
-func (s *Source) Problems() (problems []string) {
+// Problems returns what keeps the node from reading Kubernetes.
+func (s *Source) Problems() (problems problem.List) {
 	status := s.Status()
 	c := &s.api
 	c.mu.Lock()
@@ -91,23 +91,25 @@ func (s *Source) Problems() (problems []string) {
 	case since.IsZero():
 		return nil // Run has not started
 	case !status.Connected && time.Since(since) > unavailableAfter:
-		return []string{fmt.Sprintf(
+		return problem.List{problem.New(problem.Kubernetes,
 			"Kubernetes: the API server %s has not responded since %s: %s; using the last known state",
-			status.Server, since.UTC().Format(time.RFC3339), cmp.Or(status.LastError, "it has not been reached yet"))}
+			status.Server, since.UTC().Format(time.RFC3339), cmp.Or(status.LastError, "it has not been reached yet")).
+			Began(since)}
 	case !status.Connected:
 		return nil
 	}
 	for _, kind := range slices.Sorted(maps.Keys(kindErrors)) {
-		problems = append(problems, fmt.Sprintf("Kubernetes: %s cannot be read: %v", kind, kindErrors[kind]))
+		problems = append(problems, problem.New(problem.Kubernetes,
+			"Kubernetes: %s cannot be read: %v", kind, kindErrors[kind]).
+			About(problem.Object, kind))
 	}
 	s.mu.Lock()
 	node := s.node
 	known := s.nodesListed
 	s.mu.Unlock()
 	if known && !node {
-		problems = append(problems, fmt.Sprintf(
-			"Kubernetes has no Node %s: node.name must match this machine's Node, or its pods cannot be found",
-			s.cfg.Node))
+		problems = append(problems, problem.New(problem.Kubernetes, "Kubernetes has no Node %s", s.cfg.Node).
+			Fix("node.name must match this machine's Node, or its pods cannot be found"))
 	}
 	return problems
 }

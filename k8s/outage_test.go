@@ -228,7 +228,7 @@ func TestAway(t *testing.T) {
 			}
 			time.Sleep(10 * time.Millisecond)
 		}
-		if got := h.Problems()[0]; !strings.Contains(got, "has not responded since") ||
+		if got := h.Problems().Messages()[0]; !strings.Contains(got, "has not responded since") ||
 			!strings.Contains(got, "using the last known state") {
 			t.Errorf("the problem is %q", got)
 		}

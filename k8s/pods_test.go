@@ -245,7 +245,7 @@ func testRefused(t *testing.T, api *apiServer) {
 	h := newHarness(t, api, api.kubeconfig(t, guestToken)).run()
 	deadline := time.After(waitTimeout)
 	for {
-		problems := strings.Join(h.Problems(), "\n")
+		problems := strings.Join(h.Problems().Messages(), "\n")
 		if h.Status().Connected && strings.Contains(problems, "services cannot be read") &&
 			strings.Contains(problems, "forbidden") {
 			break

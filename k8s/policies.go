@@ -2,7 +2,6 @@ package k8s
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"sync"
@@ -14,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/client-go/dynamic"
 
+	"causeway/internal/helmvalues"
 	"causeway/internal/wait"
 	"causeway/policy"
 	"causeway/policy/manifest"
@@ -124,7 +124,7 @@ func (p *Policies) Keep(kinds map[string]bool) {
 }
 
 // ErrForbidden means that the agent lacks RBAC permission to read policies.
-var ErrForbidden = errors.New("the agent lacks the RBAC permission to list them: run clustermesh upgrade")
+var ErrForbidden = helmvalues.Errorf("the agent lacks the RBAC permission to list them: %v", helmvalues.Reapply())
 
 // Await blocks until policy can be evaluated for a new pod. A pod may be seen
 // before its namespace or, after an API server outage, before the policies

@@ -1,13 +1,13 @@
 package tunnel
 
 import (
-	"fmt"
 	"net/netip"
 	"slices"
 	"strings"
 	"sync"
 	"time"
 
+	"causeway/internal/problem"
 	"causeway/tunnel/internal/xtables"
 )
 
@@ -17,31 +17,16 @@ import (
 // legacyInterval is how long a result is reused, because a check copies the whole table.
 const legacyInterval = 5 * time.Second
 
-// legacyForward caches the result of [Firewall.ForwardDrops].
+// legacyForward caches the result of [Firewall.Problems].
 type legacyForward struct {
 	mu       sync.Mutex
 	checked  time.Time
-	problems []ForwardDrop
+	problems problem.List
 }
 
-// ForwardDrop is a FORWARD policy that drops the pods' packets of one IP family.
-type ForwardDrop struct {
-	IPv6 bool
-	// Message includes the fix.
-	Message string
-}
-
-// Problems returns the messages of [Firewall.ForwardDrops].
-func (f *Firewall) Problems() (messages []string) {
-	for _, drop := range f.ForwardDrops() {
-		messages = append(messages, drop.Message)
-	}
-	return messages
-}
-
-// ForwardDrops reports a FORWARD policy of iptables-legacy that has dropped packets, unless a rule
+// Problems reports a FORWARD policy of iptables-legacy that has dropped packets, unless a rule
 // accepts the pods' traffic by its interface or source.
-func (f *Firewall) ForwardDrops() []ForwardDrop {
+func (f *Firewall) Problems() problem.List {
 	cache := &f.legacy
 	cache.mu.Lock()
 	defer cache.mu.Unlock()
@@ -50,7 +35,7 @@ func (f *Firewall) ForwardDrops() []ForwardDrop {
 	}
 	cache.checked = time.Now()
 
-	var problems []ForwardDrop
+	var problems problem.List
 	err := f.netns.run(func() error {
 		for _, cidr := range f.podCIDRs {
 			filter, err := xtables.Read(cidr.Addr().Is4())
@@ -58,7 +43,7 @@ func (f *Firewall) ForwardDrops() []ForwardDrop {
 				return err
 			}
 			if filter.ForwardDrops > 0 && !acceptsPods(filter, f.podLinks, cidr) {
-				problems = append(problems, ForwardDrop{IPv6: cidr.Addr().Is6(), Message: legacyAdvice(f.podLinks, cidr)})
+				problems = append(problems, forwardDrop(f.podLinks, cidr))
 			}
 		}
 		return nil
@@ -77,12 +62,19 @@ func acceptsPods(filter xtables.Filter, links string, cidr netip.Prefix) bool {
 	})
 }
 
-func legacyAdvice(links string, cidr netip.Prefix) string {
+// forwardDrop has a code, by which troubleshoot explains unanswered connections.
+func forwardDrop(links string, cidr netip.Prefix) problem.Problem {
 	program := "iptables-legacy"
+	code := problem.CodeForwardDropIPv4
 	if cidr.Addr().Is6() {
 		program = "ip6tables-legacy"
+		code = problem.CodeForwardDropIPv6
 	}
-	return fmt.Sprintf("pods may not reach hosts outside the mesh: the FORWARD policy of %[1]s has dropped packets, "+
-		"and no rule accepts the pods' interfaces or CIDR; run \"%[1]s -A FORWARD -i %[2]s+ -j ACCEPT\" and "+
-		"\"%[1]s -A FORWARD -o %[2]s+ -m conntrack --ctstate ESTABLISHED,RELATED -j ACCEPT\" on the node", program, links)
+
+	return problem.New(problem.Datapath,
+		"pods may not reach hosts outside the mesh: the FORWARD policy of %s has dropped packets, "+
+			"and no rule accepts the pods' interfaces or CIDR", program).
+		Advise("run \"%s -A FORWARD -i %s+ -j ACCEPT\" and \"%s -A FORWARD -o %s+ -m conntrack --ctstate "+
+			"ESTABLISHED,RELATED -j ACCEPT\" on the node", program, links, program, links).
+		WithCode(code)
 }

@@ -33,7 +33,7 @@ func TestLegacyForwardPolicyIsReportedWithItsFix(t *testing.T) {
 			f, err := NewFirewall(cfg)
 			must(t, err)
 			defer f.Close()
-			text = strings.Join(f.Problems(), "\n")
+			text = strings.Join(f.Problems().Messages(), "\n")
 		})
 		return text
 	}

@@ -5,9 +5,10 @@ import (
 	"log/slog"
 	"maps"
 	"slices"
-	"strings"
 	"sync"
 	"time"
+
+	"causeway/internal/problem"
 )
 
 // An object is contested once it has been restored contestedThreshold times,
@@ -167,15 +168,15 @@ func (r *Repairs) snapshotCounts() map[string]uint64 {
 
 // problems describes missing and contested objects. Objects of the same kind
 // with the same problem share one message.
-func (r *Repairs) problems() (list []string) {
+func (r *Repairs) problems() (list problem.List) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	type problem struct{ kind, text string }
-	first := map[problem]string{}
-	more := map[problem]int{}
+	type fault struct{ kind, text string }
+	first := map[fault]string{}
+	more := map[fault]int{}
 	for _, thing := range slices.Sorted(maps.Keys(r.objects)) {
 		d := r.objects[thing]
-		t := problem{kind: d.kind}
+		t := fault{kind: d.kind}
 		switch {
 		case d.err != nil:
 			t.text = fmt.Sprintf("is missing and cannot be restored: %v", d.err)
@@ -190,14 +191,15 @@ func (r *Repairs) problems() (list []string) {
 			more[t]++
 		}
 	}
+
 	for t, thing := range first {
+		named := thing
 		if n := more[t]; n > 0 {
-			thing += fmt.Sprintf(" (and %d more)", n)
+			named += fmt.Sprintf(" (and %d more)", n)
 		}
-		list = append(list, thing+" "+t.text)
+		list = append(list, problem.New(problem.Datapath, "%s %s", named, t.text).About(problem.Object, thing))
 	}
-	slices.SortFunc(list, strings.Compare)
-	return list
+	return list.Sorted()
 }
 
 // troubleshootingHint returns advice on finding the program that removes

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"causeway/identity"
+	"causeway/internal/problem"
 )
 
 // A stalled peer completes handshakes, but none of its data is decrypted. Re-adding it
@@ -97,12 +98,12 @@ func (w *WireGuard) preventStalls(s *slot) {
 }
 
 // Warnings describes the devices that work, but may stall.
-func (w *WireGuard) Warnings() (list []string) {
+func (w *WireGuard) Warnings() (list problem.List) {
 	w.view.mu.Lock()
 	defer w.view.mu.Unlock()
 	for _, key := range w.view.keys {
 		if warning := w.view.warnings[key.Slot]; warning != "" {
-			list = append(list, warning)
+			list = append(list, problem.New(problem.WireGuardUnsafe, "%s", warning).Degrading())
 		}
 	}
 	return list

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"causeway/internal/problem"
 )
 
 // ErrMoved means that the network the datapath was configured for has changed,
@@ -46,7 +48,7 @@ func (u *Upkeep) Add(check func(*Repairs) error) { u.checks = append(u.checks, c
 
 // Problems describes objects that are missing, or that other software keeps
 // removing.
-func (u *Upkeep) Problems() []string { return u.repairs.problems() }
+func (u *Upkeep) Problems() problem.List { return u.repairs.problems() }
 
 // Repairs returns the number of repairs by kind.
 func (u *Upkeep) Repairs() map[string]uint64 { return u.repairs.snapshotCounts() }

@@ -172,7 +172,7 @@ func TestUpkeep(t *testing.T) {
 				must(t, err)
 				must(t, netlink.AddrDel(link, &list[0]))
 				waitFor(t, "status names the address", func() bool {
-					return strings.Contains(strings.Join(n.upkeep.Problems(), "\n"), self.String())
+					return strings.Contains(strings.Join(n.upkeep.Problems().Messages(), "\n"), self.String())
 				})
 				must(t, netlink.AddrAdd(link, &netlink.Addr{IPNet: list[0].IPNet}))
 			}},
@@ -190,7 +190,7 @@ func TestUpkeep(t *testing.T) {
 			must(t, netlink.LinkDel(device()))
 		}
 		waitFor(t, "the other device is named", func() bool {
-			return strings.Contains(strings.Join(n.upkeep.Problems(), "\n"), "another device (bridge) has its name")
+			return strings.Contains(strings.Join(n.upkeep.Problems().Messages(), "\n"), "another device (bridge) has its name")
 		})
 		must(t, netlink.LinkDel(other))
 		waitFor(t, "the device is back", isWell)
@@ -240,7 +240,7 @@ func TestFight(t *testing.T) {
 			return nil
 		})
 		r.finish()
-		problems := r.problems()
+		problems := r.problems().Messages()
 		if named := len(problems) == 1 && strings.Contains(problems[0],
 			"the route to 10.1.2.0/24 is repeatedly removed or changed"); named != (times >= contestedThreshold) {
 			t.Fatalf("after %d times the problems are %q", times, problems)
@@ -260,7 +260,7 @@ func TestFight(t *testing.T) {
 	r.begin()
 	r.Do("route", "a route", func() error { return errors.New("no such link") })
 	r.finish()
-	if problems := r.problems(); len(problems) != 1 || !strings.Contains(problems[0], "no such link") {
+	if problems := r.problems().Messages(); len(problems) != 1 || !strings.Contains(problems[0], "no such link") {
 		t.Errorf("the problems are %q", problems)
 	}
 	r.begin()

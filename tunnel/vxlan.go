@@ -128,7 +128,7 @@ func addLink(cfg Config, index int) (netlink.Link, error) {
 	}
 	if errors.Is(err, unix.EEXIST) {
 		return nil, fmt.Errorf("another VXLAN device in external mode uses UDP port %d: %s: %w",
-			cfg.Port, ChangePortAdvice, err)
+			cfg.Port, ChangePortAdvice(), err)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("adding VXLAN device %s: %w", cfg.Name, err)
@@ -164,7 +164,7 @@ func configure(link netlink.Link, cfg Config) error {
 	err := netlink.LinkSetUp(link)
 	if errors.Is(err, unix.EADDRINUSE) {
 		return fmt.Errorf("UDP port %d is in use (see \"ip -d link show type vxlan\" and \"ss -lunp\"): %s: %w",
-			cfg.Port, ChangePortAdvice, err)
+			cfg.Port, ChangePortAdvice(), err)
 	}
 	if err != nil {
 		return fmt.Errorf("setting %s up: %w", cfg.Name, err)

@@ -4,10 +4,14 @@ import (
 	"fmt"
 
 	"github.com/vishvananda/netlink"
+
+	"causeway/internal/helmvalues"
 )
 
 // ChangePortAdvice tells users how to resolve a conflict over the VXLAN port.
-const ChangePortAdvice = "set node.vxlanPort to a free port (on Kubernetes: clustermesh upgrade --vxlan-port)"
+func ChangePortAdvice() string {
+	return fmt.Sprintf("set node.vxlanPort to a free port (on Kubernetes: %v)", helmvalues.Option("vxlan-port", ""))
+}
 
 // ForeignVXLANPorts returns the UDP ports of other programs' VXLAN devices, by
 // device name. It includes devices that are down, as one is whose port is taken.

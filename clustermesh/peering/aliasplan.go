@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"causeway/identity"
+	"causeway/internal/helmvalues"
 	"causeway/internal/version"
 )
 
@@ -249,8 +250,8 @@ func (p *addressPlan) poolExhausted(cluster string, real netip.Prefix) error {
 		uses.WriteString("; it grows once no agent of " + p.self.Name + " runs " + version.Previous)
 	}
 	return fmt.Errorf("%s has no free /%d for the alias of %s's %s: "+
-		"add an unused CIDR to peering.aliases of %[1]s (clustermesh upgrade --aliases); the pool is %[5]v%[6]s",
-		p.self.Name, real.Bits(), cluster, real, pool, uses.String())
+		"add an unused CIDR to peering.aliases of %[1]s (%[7]v); the pool is %[5]v%[6]s",
+		p.self.Name, real.Bits(), cluster, real, pool, uses.String(), helmvalues.Option("aliases", ""))
 }
 
 func overlapsAny(p netip.Prefix, others []netip.Prefix) bool {

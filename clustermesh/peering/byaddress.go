@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"causeway/identity"
+	"causeway/internal/helmvalues"
 )
 
 // A cluster that is routed by address may have no pod CIDRs, or hundreds. A message
@@ -43,8 +44,8 @@ func (c *connect) noticeByAddress() {
 	if len(c.planned.real.CIDRs) > 0 {
 		c.notice(StagePlan, "%s will reach the pods of %s at their real IPs", own.Name, peer.Name)
 		c.notice(StagePlan, "%s can claim addresses in %v, and %s in %v: if that is more than their pods' "+
-			"subnets, narrow it with clustermesh upgrade --pod-cidr, and reconnect",
-			peer.Name, c.planned.real.CIDRs, own.Name, own.KnownPodCIDRs())
+			"subnets, narrow it with %v, and reconnect",
+			peer.Name, c.planned.real.CIDRs, own.Name, own.KnownPodCIDRs(), helmvalues.Option("pod-cidr", ""))
 	}
 	reasons := slices.Clone(c.planned.rejected)
 	for _, cidr := range (identity.RealIPs{CIDRs: peer.KnownPodCIDRs()}).Outside(peer.PodCIDRs) {

@@ -149,7 +149,7 @@ func TestReportsDoNotNeedTheHolder(t *testing.T) {
 		t.Errorf("got %+v", r)
 	}
 	testenv.Eventually(t, "status reports the holder", func() bool {
-		return strings.Contains(strings.Join(east.agent.Problems(), ""), "is not running")
+		return strings.Contains(strings.Join(east.agent.Problems().Messages(), ""), "is not running")
 	})
 	east.startHolder()
 	if problems := east.agent.Problems(); len(problems) > 0 {
@@ -231,7 +231,7 @@ func TestCutOffIsRetriedUntilThePeerCanTakePart(t *testing.T) {
 		t.Error("east changed its gossip keys without west")
 	}
 	testenv.Eventually(t, "status reports the keys", func() bool {
-		return strings.Contains(strings.Join(east.agent.Problems(), ""), "still knows the gossip keys")
+		return strings.Contains(strings.Join(east.agent.Problems().Messages(), ""), "still knows the gossip keys")
 	})
 
 	west.restart()

@@ -16,6 +16,7 @@ import (
 	"causeway/clustermesh/gossip"
 	"causeway/clustermesh/internal/nodelink"
 	"causeway/identity"
+	"causeway/internal/problem"
 	"causeway/kvstore"
 	"causeway/kvstore/etcd"
 )
@@ -101,15 +102,17 @@ func (h *holderDirectory) addresses() []string {
 	return all
 }
 
-func (h *holderDirectory) problems() (all []string) {
+func (h *holderDirectory) problems() (all problem.List) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.listed && len(h.replicas) == 0 {
-		all = append(all, nodelink.ErrNoHolder.Error()+
-			": existing traffic continues, but clusters cannot connect or disconnect, and certificates are not renewed")
+		all = append(all, problem.New(problem.Certificate,
+			"%v: existing traffic continues, but clusters cannot connect or disconnect, and "+
+				"certificates are not renewed", nodelink.ErrNoHolder))
 	}
 	if r := h.rotation; r != nil && r.Problem != "" {
-		all = append(all, "a revoked node still knows the gossip keys, and rotating them is retried: "+r.Problem)
+		all = append(all, problem.New(problem.Certificate,
+			"a revoked node still knows the gossip keys, and rotating them is retried: %s", r.Problem))
 	}
 	return all
 }
@@ -200,7 +203,7 @@ func (c *holderClient) repairKeys(ctx context.Context, peer string) error {
 	return c.callAbout(ctx, methodRepairKeys, peer)
 }
 
-func (c *holderClient) problems() []string { return c.holders.problems() }
+func (c *holderClient) problems() problem.List { return c.holders.problems() }
 
 func (c *holderClient) handleRejection(ctx context.Context, p Peer, err error) {
 	if !errors.Is(err, ErrLeft) && reasonIn(err) != Refusal_REPLACED {

@@ -9,6 +9,7 @@ import (
 
 	"causeway/identity/pki"
 	"causeway/internal/intent"
+	"causeway/internal/problem"
 )
 
 // Every node has the intents of all former peers, so their number is bounded. A limit
@@ -52,7 +53,7 @@ var errTooManyIntents = fmt.Errorf("remembers %d current and former peers, which
 	"run clustermesh peers forget there for some that its status lists, and connect with a token", maxIntents)
 
 // formerPeersProblem warns before the limit is reached, and otherwise returns nothing.
-func formerPeersProblem(all []peerState) []string {
+func formerPeersProblem(all []peerState) problem.List {
 	var used int
 	var former []string
 	for _, s := range all {
@@ -67,9 +68,11 @@ func formerPeersProblem(all []peerState) []string {
 	if used < maxIntents*9/10 {
 		return nil
 	}
-	return []string{fmt.Sprintf("this cluster remembers %d current and former peers, and rejects new ones at %d: "+
-		"run clustermesh peers forget for clusters that no longer exist, such as %s",
-		used, maxIntents, strings.Join(former, ", "))}
+	return problem.List{problem.New(problem.Peer,
+		"this cluster remembers %d current and former peers, and rejects new ones at %d",
+		used, maxIntents).
+		Fix("run clustermesh peers forget for clusters that no longer exist, such as %s",
+			strings.Join(former, ", "))}
 }
 
 // FormerPeers names the first clusters whose limits have outlasted their connection.

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"causeway/internal/intent"
+	"causeway/internal/problem"
 	"causeway/kvstore"
 )
 
@@ -269,7 +270,7 @@ func (m *memory) states() (all []peerState) {
 
 // Problems names the peers whose records etcd has lost, and warns of too many former
 // peers. It needs a running [Decisions.WatchAccess].
-func (d *Decisions) Problems() []string {
+func (d *Decisions) Problems() problem.List {
 	advice := "run clustermesh kvstore restore with a backup that has it, " +
 		"or run clustermesh disconnect in both clusters and connect them again"
 	if why := d.withheld.Load(); why != nil {
@@ -279,7 +280,9 @@ func (d *Decisions) Problems() []string {
 	all := formerPeersProblem(states)
 	for _, state := range states {
 		if state.Lost {
-			all = append(all, fmt.Sprintf("etcd has lost the connection with cluster %s: %s", state.Peer, advice))
+			all = append(all, problem.New(problem.Peer, "etcd has lost the connection with cluster %s", state.Peer).
+				Fix("%s", advice).
+				About(problem.Cluster, state.Peer))
 		}
 	}
 	return all

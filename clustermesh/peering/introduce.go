@@ -153,7 +153,7 @@ func (by *introduction) tryIntroduced(ctx context.Context, k knownPeer) error {
 	// One of the clusters is behind NAT, so this follows from their setup and
 	// is not a failure.
 	why := fmt.Sprintf("neither it nor %s exposes a transit port: %s, and connect them with a token from that cluster",
-		by.local.Self.Cluster, howToExpose)
+		by.local.Self.Cluster, howToExpose())
 	if by.peer.ByTransit() && k.byTransit {
 		why += fmt.Sprintf(", or through %s with token create --via %[1]s", by.peer.Name())
 	}

@@ -98,7 +98,7 @@ func TestKeysRotateAfterADisconnectOnceAllPeersRespond(t *testing.T) {
 	mustGet[Disconnected](t)(b.Disconnect(t.Context(), "a", false))
 	b.awaitExpiry()
 	testenv.Eventually(t, "status names the peer", func() bool {
-		return strings.Contains(strings.Join(b.agent.Keys.Problems(), ""), "cluster c")
+		return strings.Contains(strings.Join(b.agent.Keys.Problems().Messages(), ""), "cluster c")
 	})
 	if !reflect.DeepEqual(b.gossipKeys(), old) {
 		t.Error("the keys changed without c")

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"causeway/internal/codec"
+	"causeway/internal/problem"
 	"causeway/internal/wait"
 	"causeway/kvstore"
 )
@@ -75,13 +76,16 @@ func (w *watchedExpiry) apply(event kvstore.Event) bool {
 }
 
 // Problems reports a rotation of the gossip keys that is overdue and fails.
-func (g GossipKeys) Problems() []string {
+func (g GossipKeys) Problems() problem.List {
 	switch e := g.holders.expiry.Load(); {
 	case e == nil || e.Problem == "":
 	case e.Exposed:
-		return []string{"a disconnected or rebuilt cluster had the gossip keys, and rotating them is retried: " + e.Problem}
+		return problem.List{problem.New(problem.Gossip,
+			"a disconnected or rebuilt cluster had the gossip keys, and rotating them is retried: %s",
+			e.Problem)}
 	case g.holders.Now().Sub(e.Due) > keyLifetime:
-		return []string{"the daily rotation of the gossip keys is overdue, and is retried: " + e.Problem}
+		return problem.List{problem.New(problem.Gossip,
+			"the daily rotation of the gossip keys is overdue, and is retried: %s", e.Problem)}
 	}
 	return nil
 }

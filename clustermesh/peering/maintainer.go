@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"causeway/clustermesh/gossip"
+	"causeway/internal/problem"
 )
 
 // recordMaintainer is the maintainer of a process that has the CA key, and writes
@@ -49,7 +50,7 @@ func (m *recordMaintainer) repairKeys(ctx context.Context, peer string) error {
 	return m.rotator.repairKeys(ctx, peer)
 }
 
-func (*recordMaintainer) problems() []string { return nil }
+func (*recordMaintainer) problems() problem.List { return nil }
 
 // handleRejection revokes the access of a peer that has disconnected this cluster. If
 // that fails, the next request to the peer tries again.

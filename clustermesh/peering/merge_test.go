@@ -192,7 +192,7 @@ func (w *meshWorld) unchanged() func() {
 func (m *meshCluster) awaitProblem(parts ...string) {
 	m.t.Helper()
 	testenv.Succeeds(m.t, "status shows the merge", func() error {
-		problems := strings.Join(m.agent.MergeProblems(), "\n")
+		problems := strings.Join(m.agent.MergeProblems().Messages(), "\n")
 		if slices.ContainsFunc(parts, func(part string) bool { return !strings.Contains(problems, part) }) {
 			return fmt.Errorf("got %q, want %q", problems, parts)
 		}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"causeway/internal/codec"
+	"causeway/internal/problem"
 	"causeway/internal/wait"
 	"causeway/kvstore"
 )
@@ -83,8 +84,8 @@ func (p *pendingMerges) list() (keys []string, records map[string]mergeRecord) {
 	return slices.Sorted(maps.Keys(p.records)), maps.Clone(p.records)
 }
 
-// MergeProblems returns one sentence for each unfinished merge that this cluster runs.
-func (s *Service) MergeProblems() (all []string) {
+// MergeProblems returns a problem for each unfinished merge that this cluster runs.
+func (s *Service) MergeProblems() (all problem.List) {
 	keys, records := s.holders.merges.list()
 	for _, key := range keys {
 		r := records[key]
@@ -100,8 +101,10 @@ func (s *Service) MergeProblems() (all []string) {
 		if r.Problem != "" {
 			rest += "; the last attempt failed and is retried: " + r.Problem
 		}
-		all = append(all, sanitize(fmt.Sprintf("the merge with the mesh of %s is unfinished since %s: %s",
-			r.Peer, formatTime(r.Since), rest)))
+
+		detail := sanitize(fmt.Sprintf("the merge with the mesh of %s is unfinished since %s: %s",
+			r.Peer, formatTime(r.Since), rest))
+		all = append(all, problem.New(problem.Merge, "%s", detail).About(problem.Cluster, sanitize(r.Peer)).Began(r.Since))
 	}
 	return all
 }

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"causeway/identity"
+	"causeway/internal/helmvalues"
 )
 
 // The rules for the paths between two clusters, without I/O. findpath.go tries them.
@@ -191,7 +192,7 @@ func pathObstacle(joiner, issuer side, choice PathChoice) string {
 	switch shared, overlap := sharedNode(a, b); {
 	case choice.byTransit() && len(a.Transit)+len(b.Transit) == 0:
 		return fmt.Sprintf("neither %s nor %s exposes a transit port: %s",
-			joiner.info.Name, issuer.info.Name, howToExpose)
+			joiner.info.Name, issuer.info.Name, howToExpose())
 	case choice.byTransit():
 	case a.PublicNodes+b.PublicNodes == 0:
 		return fmt.Sprintf(
@@ -206,8 +207,10 @@ func pathObstacle(joiner, issuer side, choice PathChoice) string {
 
 const orUseHub = "; or connect through a third cluster that has one: see clustermesh hub allow --help"
 
-const howToExpose = "expose one with clustermesh upgrade --transit loadbalancer, " +
-	"with transit.service in Helm, or with the setting peering.transitEndpoints"
+func howToExpose() string {
+	return fmt.Sprintf("expose one with %v, with transit.service in Helm, or with the setting peering.transitEndpoints",
+		helmvalues.Option("transit", "loadbalancer"))
+}
 
 // sharedNode returns an IP that a node of each cluster has.
 func sharedNode(a, b Exposure) (netip.Addr, bool) {
@@ -273,7 +276,7 @@ func tokenAdvice(own side, t Token) string {
 			"and run connect in %[1]s",
 			t.Cluster, own.info.Name)
 	}
-	return "if the clusters' nodes cannot reach each other, one cluster needs a transit port: " + howToExpose +
+	return "if the clusters' nodes cannot reach each other, one cluster needs a transit port: " + howToExpose() +
 		", and create the token in that cluster" + orUseHub
 }
 

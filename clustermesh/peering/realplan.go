@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"causeway/identity"
+	"causeway/internal/helmvalues"
 )
 
 // This file has the rules for identity.RealIPs. It does no I/O.
@@ -17,7 +18,7 @@ func realIPsObstacle(a, b identity.ClusterInfo) string {
 	for _, c := range []identity.ClusterInfo{a, b} {
 		if len(c.KnownPodCIDRs()) == 0 {
 			return fmt.Sprintf("the pod CIDRs of %s are not known: declare them there with "+
-				"clustermesh upgrade --pod-cidr, or podCIDRs in Helm or the agents' configuration", c.Name)
+				"%v, or podCIDRs in Helm or the agents' configuration", c.Name, helmvalues.Option("pod-cidr", ""))
 		}
 	}
 	if !slices.ContainsFunc(b.KnownPodCIDRs(), func(p netip.Prefix) bool { return !overlapsAny(p, a.KnownPodCIDRs()) }) {

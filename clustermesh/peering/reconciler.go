@@ -254,7 +254,7 @@ func (r *Reconciler) await(ctx context.Context, t *declarationState) {
 	case len(local.ownTransit()) == 0:
 		t.last = *standing(ReasonWaitingForPeer,
 			"the spec has no endpoints, so cluster %s must dial this one, which has no transit address yet: %s",
-			t.Peer, howToExpose)
+			t.Peer, howToExpose())
 	default:
 		t.last = *standing(ReasonWaitingForPeer,
 			"waiting for cluster %s to dial this one: the Peering %s there needs spec.transitEndpoints %s",

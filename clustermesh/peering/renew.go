@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"causeway/identity/pki"
+	"causeway/internal/problem"
 	"causeway/internal/wait"
 	"causeway/internal/wait/rtt"
 	"causeway/kvstore"
@@ -103,12 +104,13 @@ func (r *renewer) record(name string, old, now *renewalFailure) {
 	}
 }
 
-// problems returns one sentence for each peer whose last renewal failed.
-func (r *renewer) problems() (all []string) {
+// problems returns a problem for each peer whose last renewal failed.
+func (r *renewer) problems() (all problem.List) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, peer := range slices.Sorted(maps.Keys(r.failed)) {
-		all = append(all, fmt.Sprintf("peer %s: %s", peer, r.failed[peer].err))
+		all = append(all, problem.New(problem.Certificate, "peer %s: %s", peer, r.failed[peer].err).
+			About(problem.Cluster, peer))
 	}
 	return all
 }

@@ -45,7 +45,7 @@ func TestRenew(t *testing.T) {
 
 	west.stop()
 	wantError(t, east.Renew(t.Context(), "west"), "cannot be reached")
-	if problems := east.Problems(); len(problems) != 1 || !strings.HasPrefix(problems[0], "peer west: ") {
+	if problems := east.Problems().Messages(); len(problems) != 1 || !strings.HasPrefix(problems[0], "peer west: ") {
 		t.Errorf("problems %q", problems)
 	}
 	wantError(t, east.Renew(t.Context(), "north"), "unknown peer north")

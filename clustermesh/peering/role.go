@@ -9,6 +9,7 @@ import (
 	"causeway/clustermesh/gossip"
 	"causeway/identity"
 	"causeway/identity/pki"
+	"causeway/internal/problem"
 )
 
 // role is the part of a Service that depends on where the CA key is. It is chosen
@@ -65,7 +66,7 @@ type maintainer interface {
 	relocate(ctx context.Context, name string) error
 	settle(ctx context.Context, known Peer, now identity.ClusterInfo) error
 	restore(ctx context.Context, peers []Peer) error
-	problems() []string
+	problems() problem.List
 	changeKeys(ctx context.Context, change gossip.KeyChange) error
 	repairKeys(ctx context.Context, peer string) error
 	// restoreIntent merges a copy into etcd. One that is not accepted never will be.

@@ -14,6 +14,7 @@ import (
 	"causeway/clustermesh/internal/nodelink"
 	"causeway/identity"
 	"causeway/identity/pki"
+	"causeway/internal/problem"
 	"causeway/kvstore/etcd"
 )
 
@@ -218,10 +219,10 @@ func (s *Service) Renew(ctx context.Context, name string) error {
 	return s.renewer.renew(ctx, name)
 }
 
-// Problems returns one sentence for each peer at which this cluster's
+// Problems returns a problem for each peer at which this cluster's
 // certificate could not be renewed. With node credentials it also reports a
 // missing CA holder and an unfinished rotation of the gossip keys.
-func (s *Service) Problems() (all []string) {
+func (s *Service) Problems() (all problem.List) {
 	return append(s.renewer.problems(), s.role.problems()...)
 }
 
