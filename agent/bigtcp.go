@@ -40,7 +40,7 @@ func (p *bigTCPPart) Start(_ context.Context, r *runner) error {
 	}
 	p.keeper = bigtcp.New(cfg)
 	p.upkeep.checks.Add(p.check)
-	r.Report(api.ProblemDatapath, p.keeper.Problems)
+	r.problems.Register(p.keeper.Problems)
 	r.api.BigTCP = p.status
 	return nil
 }

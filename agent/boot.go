@@ -9,13 +9,13 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"causeway/agent/internal/gate"
 	"causeway/agent/internal/server"
 	"causeway/datapath"
 	"causeway/internal/exitmarks"
+	"causeway/internal/problem"
 	"causeway/internal/version"
 	"causeway/internal/wait"
 	"causeway/k8s"
@@ -48,7 +48,7 @@ type bootPart struct {
 	gate    *gate.Gate
 	// finish stops the gate's server, and returns when it has.
 	finish  func()
-	problem atomic.Pointer[error]
+	failure problem.Failure
 }
 
 func (p *bootPart) Start(ctx context.Context, r *runner) (err error) {
@@ -67,7 +67,7 @@ func (p *bootPart) Start(ctx context.Context, r *runner) (err error) {
 	if p.cluster, err = c.bootClient(); err != nil {
 		return err
 	}
-	r.Report(api.ProblemNodeClosed, p.problems)
+	r.problems.Register(p.problems)
 	if c.Cluster.Chained {
 		p.gate = c.newGate(p.cluster, p.log)
 	}
@@ -162,16 +162,14 @@ func (p *bootPart) nodeReporter(ctx context.Context) func([]string, error) {
 }
 
 func (p *bootPart) report(err error) {
-	if old := p.problem.Swap(&err); err != nil && (old == nil || *old == nil || (*old).Error() != err.Error()) {
+	before := p.failure.Set(err)
+	if err != nil && (before == nil || before.Error() != err.Error()) {
 		p.log.Warn("failed to open this node to pods; will retry", "error", err)
 	}
 }
 
-func (p *bootPart) problems() []string {
-	if err := p.problem.Load(); err != nil && *err != nil {
-		return []string{(*err).Error()}
-	}
-	return nil
+func (p *bootPart) problems() problem.List {
+	return p.failure.Report(func(err error) problem.Problem { return problem.New(problem.NodeClosed, "%v", err) })
 }
 
 // recordShared keeps Kubernetes' record of whether the cluster enforces shared

@@ -7,8 +7,8 @@ import (
 
 	"causeway/agent/internal/boundary"
 	"causeway/clustermesh/table"
+	"causeway/internal/problem"
 	"causeway/internal/wait"
-	"causeway/observe/api"
 )
 
 // boundariesPart keeps causeway.io/only-clusters enforced across a restart, and
@@ -25,7 +25,7 @@ type boundariesPart struct {
 // Start restores the boundaries before any target is derived.
 func (p *boundariesPart) Start(_ context.Context, r *runner) error {
 	memory := p.services.balancer.Boundaries()
-	r.Report(api.ProblemBoundary, func() []string {
+	r.problems.Register(func() problem.List {
 		now := boundary.Snapshot{Tables: p.tables, Read: p.tables.DB.ReadTxn(), Self: p.node.info.NodeName()}
 		return now.Problems(memory.Services())
 	})

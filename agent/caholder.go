@@ -27,7 +27,7 @@ func (p *peeringPart) nodeConfig() (*peering.NodeConfig, error) {
 		},
 		Describe: func(context.Context) peering.Description {
 			_, problems := p.store.own().State(p.refusals, started)
-			return peering.Description{Assigned: p.clusterID.assigned, Problems: problems}
+			return peering.Description{Assigned: p.clusterID.assigned, Problems: problems.Messages()}
 		},
 		RingApplied: p.keyring.syncer.AwaitApplied, SealSecret: p.gossip.setSealSecret,
 	}

@@ -12,8 +12,8 @@ import (
 
 	"causeway/clustermesh/table"
 	"causeway/internal/cilium"
+	"causeway/internal/problem"
 	"causeway/lb"
-	"causeway/observe/api"
 	"causeway/tunnel"
 )
 
@@ -35,7 +35,7 @@ type ciliumPart struct {
 }
 
 func (p *ciliumPart) Start(_ context.Context, r *runner) (err error) {
-	r.Report(api.ProblemPodNetwork, p.problems)
+	r.problems.Register(p.problems)
 	if c := p.cfg; c.Cluster.Standby && !(c.Cluster.RouteByAddress && c.Kubernetes.Enabled()) {
 		return errors.New("cluster.standby needs cluster.routeByAddress and Kubernetes")
 	}
@@ -142,7 +142,7 @@ func (p *ciliumPart) watch(*tunnel.Repairs) error {
 
 // problems reports Cilium's ClusterMesh. Stopping the agent would not help,
 // because the datapath outlives it.
-func (p *ciliumPart) problems() []string {
+func (p *ciliumPart) problems() problem.List {
 	if !p.primary || p.cfg.Cluster.Standby {
 		return nil
 	}
@@ -152,8 +152,8 @@ func (p *ciliumPart) problems() []string {
 		if slices.ContainsFunc(p.tables.ServicesNamed(txn, name), func(s lb.Service) bool {
 			return s.Cluster == p.cfg.Cluster.Name
 		}) {
-			return []string{fmt.Sprintf("Cilium's ClusterMesh is enabled (Service %s), and %s",
-				name, cilium.MeshAdvice)}
+			return problem.List{problem.New(problem.PodNetwork,
+				"Cilium's ClusterMesh is enabled (Service %s), and %s", name, cilium.MeshAdvice)}
 		}
 	}
 	return nil

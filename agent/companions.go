@@ -15,6 +15,7 @@ import (
 
 	"causeway/agent/internal/cgroups"
 	"causeway/internal/companion"
+	"causeway/internal/problem"
 	"causeway/observe/api"
 )
 
@@ -85,7 +86,7 @@ func (p *companionsPart) Start(_ context.Context, r *runner) error {
 			"withoutMemory", noMemory, "withoutCPU", noCPU)
 	}
 	r.api.Companions = p.status
-	r.Report(api.ProblemCompanion, p.problems)
+	r.problems.Register(p.problems)
 	return nil
 }
 
@@ -111,17 +112,20 @@ func (p *companionsPart) status() (all []api.Companion) {
 	return all
 }
 
-func (p *companionsPart) problems() (problems []string) {
+func (p *companionsPart) problems() (problems problem.List) {
 	for _, g := range p.all {
 		switch s := g.Status(time.Now()); {
 		case s.OOMKilled:
-			problems = append(problems, fmt.Sprintf("the %s process was recently restarted after an OOM kill in %s, "+
-				"which interrupted its traffic: raise companions.memory from %d MiB, unless the node itself ran out",
-				g.Name, g.Cgroup, g.Memory>>20))
+			problems = append(problems, problem.New(problem.Companion,
+				"the %s process was recently restarted after an OOM kill in %s, which interrupted its "+
+					"traffic", g.Name, g.Cgroup).
+				Fix("raise companions.memory from %d MiB, unless the node itself ran out", g.Memory>>20).
+				About(problem.Object, g.Name))
 		case s.Flapping:
-			problems = append(problems, fmt.Sprintf("the %s process keeps failing, and each of its %d restarts "+
-				"interrupted its traffic; see its log in %s; the last failure: %s",
-				g.Name, s.Restarts, p.cfg.StateDir, s.LastFailure))
+			problems = append(problems, problem.New(problem.Companion,
+				"the %s process keeps failing, and each of its %d restarts interrupted its traffic; see its "+
+					"log in %s; the last failure: %s", g.Name, s.Restarts, p.cfg.StateDir, s.LastFailure).
+				About(problem.Object, g.Name))
 		}
 	}
 	unenforced := func(setting string, value int, controller string) {
@@ -129,9 +133,11 @@ func (p *companionsPart) problems() (problems []string) {
 			return
 		}
 		if names := p.without(controller); names != "" {
-			problems = append(problems, fmt.Sprintf("the kernel does not enforce companions.%s for %s: set "+
-				"proxy.cgroup and encryption.cgroup to cgroup v2 directories that have the %s controller, "+
-				"or remove the setting", setting, names, controller))
+			problems = append(problems, problem.New(problem.Companion,
+				"the kernel does not enforce companions.%s for %s", setting, names).
+				Fix("set proxy.cgroup and encryption.cgroup to cgroup v2 directories that have the %s "+
+					"controller, or remove the setting", controller).
+				About(problem.Object, "companions."+setting))
 		}
 	}
 	unenforced("memory", p.cfg.Companions.Memory, "memory")

@@ -5,6 +5,7 @@ import (
 	"net/netip"
 
 	"causeway/clustermesh/table"
+	"causeway/internal/problem"
 	"causeway/observe/api"
 	"causeway/tunnel"
 )
@@ -23,7 +24,7 @@ func (p *conntrackPart) Start(_ context.Context, r *runner) error {
 	p.guard = p.firewall.rules.ConntrackGuard(func(ip netip.Addr) bool { return podAt(p.tables, ip) != "" })
 	r.api.ConntrackDrops = p.drops
 	r.ReportResources(p.usage)
-	r.Report(api.ProblemDatapath, p.problems)
+	r.problems.Register(p.problems)
 	r.Go(infallible(p.guard.Run))
 	return nil
 }
@@ -35,9 +36,9 @@ func (p *conntrackPart) drops() (tunnel.ConntrackDrops, error) {
 	return drops, err
 }
 
-func (p *conntrackPart) problems() []string {
+func (p *conntrackPart) problems() problem.List {
 	if _, _, err := p.guard.Usage(); err != nil && !p.cfg.Cluster.Chained {
-		return []string{"cannot limit each pod's share of conntrack: " + err.Error()}
+		return problem.List{problem.New(problem.Datapath, "cannot limit each pod's share of conntrack: %v", err)}
 	}
 	return nil
 }

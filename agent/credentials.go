@@ -13,7 +13,6 @@ import (
 	"causeway/agent/internal/wallclock"
 	"causeway/clustermesh/ca/nodecreds"
 	"causeway/identity/nodeapi"
-	"causeway/observe/api"
 )
 
 // credentialsPart obtains this node's etcd credential, and connects to the node
@@ -68,7 +67,7 @@ func (p *credentialsPart) obtain(ctx context.Context, r *runner) (err error) {
 		return nil
 	}
 	p.keeper = k
-	r.Report(api.ProblemCertificate, k.Problems)
+	r.problems.Register(k.Problems)
 	if !c.nodeCredentials() {
 		return nil
 	}

@@ -7,10 +7,12 @@ import (
 	"os"
 	"strings"
 
+	"causeway/agent/internal/problems"
 	"causeway/clustermesh/table"
 	"causeway/datapath"
 	"causeway/identity"
 	"causeway/internal/memlimit"
+	"causeway/internal/problem"
 	"causeway/observe/api"
 	"causeway/tunnel"
 )
@@ -71,9 +73,8 @@ func (p *datapathPart) Start(_ context.Context, r *runner) (err error) {
 	r.api.Datapath = p.bpf
 	r.api.LacksMaglev = p.bpf.Frontends().LacksMaglev
 	r.api.MapUsage = func() []api.MapUsage { return p.mapUsage(r.reconcilers.Overflow()) }
-	r.Report(api.ProblemDatapath, p.bpf.Problems)
-	r.ReportDegraded(api.ProblemResourceExhausted, p.bpf.Frontends().MaglevShortage)
-	r.ReportDegraded(api.ProblemDatapath, p.bpf.UnservedL3Interfaces)
+	r.problems.Register(p.bpf.Problems, p.bpf.Frontends().MaglevShortage, p.bpf.UnservedL3Interfaces)
+	r.problems.RegisterSection(problems.Drops, p.countDrops)
 	r.Go(p.bpf.KeepFilters)
 	r.Go(p.bpf.KeepConnections)
 	return nil
@@ -113,4 +114,19 @@ func (p *datapathPart) config(self identity.Node) datapath.Config {
 func (p *datapathPart) noTransit() bool {
 	self := p.nodeNumber.self()
 	return p.cilium.primary || self.Numbered()
+}
+
+// countDrops adds the number of dropped packets to a status.
+func (p *datapathPart) countDrops(s *api.Status) problem.List {
+	drops, err := p.bpf.Drops()
+	for _, d := range drops {
+		if d.Reason != datapath.DropIPv6LinkLocal { // normal traffic when a link comes up
+			s.Datapath.Drops += d.Packets
+		}
+	}
+
+	if err != nil {
+		return problem.List{problem.New(problem.Datapath, "cannot read the drop counters: %v", err)}
+	}
+	return nil
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"causeway/agent/internal/delegation"
+	"causeway/agent/internal/problems"
 	"causeway/clustermesh/table"
 	"causeway/lb/globaldns"
 )
@@ -26,6 +27,7 @@ func (p *dnsDelegationPart) Start(_ context.Context, r *runner) error {
 		Describe: p.globalDNS.describe, Nodes: p.countNodes, Resolvers: resolvers, OnRequest: cfg.SkipDelegationCheck,
 	}
 	r.api.DNSDelegation = monitor
+	r.problems.RegisterSection(problems.Delegations, monitor.Section)
 	r.Go(infallible(monitor.Run))
 	return nil
 }

@@ -10,10 +10,11 @@ import (
 	"slices"
 	"time"
 
+	"causeway/agent/internal/problems"
 	"causeway/agent/internal/tunnels"
 	"causeway/clustermesh/table"
 	"causeway/identity"
-	"causeway/observe/api"
+	"causeway/internal/problem"
 	"causeway/tunnel"
 	"causeway/tunnel/transit"
 )
@@ -88,8 +89,9 @@ func (p *encryptionPart) Start(ctx context.Context, r *runner) error {
 	}
 	p.tunnels = tunnels.New(p.tables, p.enc)
 	r.api.Encryption = p.enc
-	r.ReportDegraded(api.ProblemWireGuardUnsafe, p.enc.StallWarnings)
-	r.ReportDegraded(api.ProblemNotFIPS, func() []string { return tunnels.FIPSWarnings(tunnels.FIPSSetting, p.enc.Keys()) })
+	r.problems.RegisterSection(problems.Encryption, p.enc.Section)
+	r.problems.Register(p.enc.StallWarnings)
+	r.problems.Register(func() problem.List { return tunnels.FIPSWarnings(tunnels.FIPSSetting, p.enc.Keys()) })
 	r.Go(p.tunnels.Run, proofs.Run)
 	return nil
 }

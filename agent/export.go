@@ -70,8 +70,7 @@ func (p *exportPart) Start(_ context.Context, r *runner) error {
 	})
 	r.api.Unexportable = p.exporter.Unexportable
 	r.api.ImportProblems = p.exporter.LeaderProblems
-	r.Report(api.ProblemExport, func() []string { return exporterProblems(p.exporter.State()) })
-	r.Report(api.ProblemImport, p.exporter.LeaderProblems)
+	r.problems.Register(p.exporter.Problems, p.exporter.LeaderProblems)
 	r.Go(p.exporter.Run)
 	return nil
 }
@@ -136,14 +135,6 @@ func (p *exportPart) lead(ctx context.Context) {
 	if err := tasks.Wait(); err != nil {
 		p.log.Error("failed to publish other clusters' state to Kubernetes", "error", err)
 	}
-}
-
-// exporterProblems describes the services that could not be exported.
-func exporterProblems(s clustermesh.ExporterState) []string {
-	if s.LastError == "" {
-		return nil
-	}
-	return []string{"some services could not be exported: " + s.LastError}
 }
 
 // exporterStatus is nil without Kubernetes.

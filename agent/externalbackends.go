@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"causeway/agent/internal/external"
+	"causeway/agent/internal/problems"
 	"causeway/internal/wait"
 	"causeway/tunnel"
 )
@@ -27,7 +28,7 @@ func (p *externalBackendsPart) Start(_ context.Context, r *runner) error {
 		Complete: func() bool { return p.store.channels.IsUsable(p.cfg.Cluster.ID) },
 		Probe:    tunnel.ProbeAsForwarder, Connections: tunnel.ForwardedConnections,
 	})
-	r.api.NotForwarded = keeper.Problems
+	r.problems.RegisterAt(problems.Forwarders, keeper.Problems)
 	if p.kubernetes.source == nil {
 		r.api.Unexportable = p.node.external.Explain
 	}

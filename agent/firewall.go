@@ -10,8 +10,8 @@ import (
 
 	"causeway/agent/internal/nodenet"
 	"causeway/agent/internal/pods"
+	"causeway/agent/internal/problems"
 	"causeway/agent/internal/services"
-	"causeway/observe/api"
 	"causeway/tunnel"
 )
 
@@ -52,20 +52,8 @@ func (p *firewallPart) Start(_ context.Context, r *runner) (err error) {
 	}
 
 	r.api.DescribeNetwork = nodenet.Describer{CNIConfDir: p.cfg.CNIConfDir}.Describe
-	r.api.CodedProblems = append(r.api.CodedProblems, p.forwardProblems)
+	r.problems.RegisterAt(problems.Network, p.rules.Problems)
 	return nil
-}
-
-// forwardProblems have codes, by which troubleshoot explains unanswered connections.
-func (p *firewallPart) forwardProblems() (problems []api.Problem) {
-	for _, drop := range p.rules.ForwardDrops() {
-		code := api.CodeForwardDropIPv4
-		if drop.IPv6 {
-			code = api.CodeForwardDropIPv6
-		}
-		problems = append(problems, api.Problem{ID: api.ProblemDatapath, Code: code, Message: drop.Message})
-	}
-	return problems
 }
 
 func (p *firewallPart) Close() error { return p.rules.Close() }

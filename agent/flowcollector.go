@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"causeway/agent/internal/flows"
+	"causeway/agent/internal/problems"
 	"causeway/clustermesh/table"
 )
 
@@ -47,7 +48,7 @@ func (p *flowCollectorPart) Start(_ context.Context, r *runner) (err error) {
 	if err != nil {
 		return err
 	}
-	r.api.Unresolved = p.collector.Unresolved
+	r.problems.RegisterAt(problems.Names, p.collector.Unresolved)
 	r.Go(infallible(p.collector.Run), infallible(p.readEvents))
 	return nil
 }

@@ -10,7 +10,6 @@ import (
 	"causeway/agent/internal/flowexport"
 	"causeway/agent/internal/flowmetrics"
 	"causeway/internal/version"
-	"causeway/observe/api"
 	"causeway/observe/flow"
 )
 
@@ -38,7 +37,7 @@ func (p *flowSinksPart) Start(ctx context.Context, r *runner) (err error) {
 	}
 	p.metrics = flowmetrics.New(cmp.Or(p.cfg.Flows.MetricSeries, flowmetrics.DefaultSeries), p.flows.buffer.Losses)
 	r.metrics.MustRegister(p.metrics, p.exporter)
-	r.Report(api.ProblemFlowExport, p.exporter.Problems)
+	r.problems.Register(p.exporter.Problems)
 
 	ctx, p.stop = context.WithCancel(context.WithoutCancel(ctx))
 	p.running.Go(func() { p.metrics.Run(ctx) })

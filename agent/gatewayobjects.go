@@ -11,7 +11,7 @@ import (
 	"causeway/agent/internal/wallclock"
 	"causeway/clustermesh/table"
 	"causeway/identity"
-	"causeway/observe/api"
+	"causeway/internal/problem"
 )
 
 // peerSyncWait is how long a new agent waits for its peers' Services before it
@@ -44,7 +44,7 @@ func (p *gatewayObjectsPart) Start(_ context.Context, r *runner) error {
 		File: filepath.Join(p.cfg.StateDir, "gateway-objects.json"), Now: p.clock.Now,
 	})
 	p.objects = objects
-	r.Report(api.ProblemGateway, objects.Losses, func() []string { return p.untranslated(started) })
+	r.problems.Register(objects.Losses, func() problem.List { return p.untranslated(started) })
 	view := gatewayview.View{
 		Tables: p.tables, Listed: p.gatewayRows.rows.Usable, Announcements: p.gatewayPath.path.Announcements,
 		Problems: objects.Problems, Leaf: p.gatewayRows.rows.Certificates().Leaf, Outage: p.gatewayProxy.outage,
@@ -64,12 +64,14 @@ func (p *gatewayObjectsPart) ready(started time.Time) bool {
 }
 
 // untranslated reports objects that wait for the Services, while the kernel may still serve those.
-func (p *gatewayObjectsPart) untranslated(started time.Time) []string {
+func (p *gatewayObjectsPart) untranslated(started time.Time) problem.List {
 	if !p.objects.InUse() || p.knowsServices() || !p.store.etcd.Status().Connected || time.Since(started) < peerSyncWait {
 		return nil
 	}
-	return []string{"this node does not know its cluster's Services yet, so new routes and access controls " +
-		"do not apply here: if etcd has lost the Services, apply them again"}
+	return problem.List{problem.New(problem.Gateway,
+		"this node does not know its cluster's Services yet, so new routes and access controls do "+
+			"not apply here").
+		Fix("if etcd has lost the Services, apply them again")}
 }
 
 // knowsServices reports whether the tables have the cluster's Services. After a loss of

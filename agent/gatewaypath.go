@@ -14,7 +14,6 @@ import (
 	"causeway/internal/l4"
 	"causeway/k8s"
 	"causeway/lb/routing/served"
-	"causeway/observe/api"
 	"causeway/tunnel"
 )
 
@@ -89,7 +88,7 @@ func (p *gatewayPathPart) Start(_ context.Context, r *runner) error {
 	p.upkeep.checks.Add(solicited.Keep)
 	r.api.Announcements = p.path.Announcements
 	r.reconcilers.OnPrune(p.path.Again)
-	r.Report(api.ProblemGateway, p.path.Problems)
+	r.problems.Register(p.path.Problems)
 	r.Go(p.path.Run)
 	return nil
 }

@@ -11,7 +11,7 @@ import (
 	"causeway/agent/internal/proxy"
 	"causeway/clustermesh/table"
 	"causeway/internal/l4"
-	"causeway/observe/api"
+	"causeway/internal/problem"
 )
 
 // gatewayProxyPart supervises and configures the gateway proxy.
@@ -46,9 +46,9 @@ func (p *gatewayProxyPart) Start(_ context.Context, r *runner) error {
 	if p.proxies, err = proxy.New(cfg, p.datapath.bpf.Gateway(), p.wanted, p.log); err != nil {
 		return err
 	}
-	r.Report(api.ProblemGateway, func() []string {
+	r.problems.Register(func() problem.List {
 		if why := p.blocked(); why != "" {
-			return []string{why}
+			return problem.List{problem.New(problem.Gateway, "%s", why)}
 		}
 		return nil
 	})
@@ -101,7 +101,7 @@ func (p *gatewayProxyPart) outage() string { return cmp.Or(p.blocked(), p.proxie
 // serveFeed configures gateway proxies until ctx is done. A node that
 // cannot do so still serves everything else.
 func (p *gatewayProxyPart) serveFeed(ctx context.Context, r *runner) error {
-	listener := awaitListener(ctx, r, api.ProblemGateway, "this node cannot start or update its gateway proxy",
+	listener := awaitListener(ctx, r, problem.Gateway, "this node cannot start or update its gateway proxy",
 		func() bool { wanted, _ := p.wanted(); return wanted },
 		func() (net.Listener, error) {
 			return proxy.ListenGatewayFeed(proxy.GatewayFeedSocket(p.cfg.gatewayDir()))

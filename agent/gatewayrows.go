@@ -8,7 +8,6 @@ import (
 	gatewayrows "causeway/agent/internal/gateway/rows"
 	"causeway/clustermesh/table"
 	"causeway/lb/routing/notices"
-	"causeway/observe/api"
 )
 
 // gatewayRowsPart is the source of the gateway tables. Whenever rows.Complete
@@ -35,12 +34,12 @@ func (p *gatewayRowsPart) Start(_ context.Context, r *runner) error {
 	}
 
 	p.rows = gatewayrows.New(cfg)
-	r.Report(api.ProblemGateway, p.rows.Problems)
+	r.problems.Register(p.rows.Problems)
 	r.Go(p.rows.Run, p.rows.Keep)
 
 	if p.cfg.Kubernetes.Enabled() {
 		var fromController notices.Reader
-		r.ReportDegraded(api.ProblemUnknownField, fromController.Messages)
+		r.problems.Register(fromController.Problems)
 		r.Go(infallible(func(ctx context.Context) { fromController.Run(ctx, p.store.etcd) }))
 	}
 	return p.rows.Restore()

@@ -75,7 +75,7 @@ func (p *globalDNSPart) Start(_ context.Context, r *runner) error {
 	}
 	publisher := dnsfeed.NewPublisher(cfg)
 	r.Go(p.feed.Run, infallible(p.feed.Supervise), infallible(publisher.Run))
-	r.Report(api.ProblemGlobalDNS, p.feed.Problems, publisher.Problems)
+	r.problems.Register(p.feed.Problems, publisher.Problems)
 	r.metrics.MustRegister(p.feed)
 	r.bundleLog("dns-server.log", dnsfeed.LogFile(dir))
 	return nil

@@ -21,11 +21,11 @@ import (
 	"causeway/clustermesh/visibility"
 	"causeway/identity"
 	"causeway/internal/codec"
+	"causeway/internal/problem"
 	"causeway/internal/scope"
 	"causeway/kvstore"
 	"causeway/kvstore/etcd"
 	"causeway/lb"
-	"causeway/observe/api"
 )
 
 // gossipPart connects gossip to the tables. It is a channel for entries, like
@@ -83,7 +83,7 @@ func (p *gossipPart) Start(_ context.Context, r *runner) (err error) {
 	}
 	r.api.Gossip = p.member
 	r.api.Drain = p.drain
-	r.Report(api.ProblemGossip, func() []string { return p.member.Overview().Problems }, p.liveness.Problems)
+	r.problems.Register(func() problem.List { return p.member.Overview().Problems }, p.liveness.Problems)
 	r.Go(p.member.Run, p.follow)
 	return nil
 }
@@ -260,7 +260,7 @@ type keyringPart struct {
 
 func (p *keyringPart) Start(_ context.Context, r *runner) error {
 	p.syncer = &keyring.Syncer{Store: p.store.etcd, Member: p.gossip.member, Changed: p.gossip.ringChanged, Log: p.log}
-	r.Report(api.ProblemGossip, p.syncer.Problems)
+	r.problems.Register(p.syncer.Problems)
 	r.Go(p.syncer.Run)
 	return nil
 }

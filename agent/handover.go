@@ -15,6 +15,7 @@ import (
 	"causeway/agent/internal/statefile"
 	"causeway/clustermesh/table"
 	"causeway/internal/cilium"
+	"causeway/internal/problem"
 	"causeway/k8s"
 	"causeway/observe/api"
 )
@@ -56,7 +57,7 @@ func (p *handoverPart) Start(_ context.Context, r *runner) error {
 	_, err := os.Stat(p.meshFile())
 	p.sawMesh.Store(err == nil)
 	p.changed, r.api.Handover = make(chan struct{}), p
-	r.Report(api.ProblemPodNetwork, p.problems)
+	r.problems.Register(p.problems)
 	r.Go(func(ctx context.Context) error { return k8s.FollowHandover(ctx, p.kubernetes.source, p.set) })
 	return p.apply(state)
 }
@@ -114,10 +115,11 @@ func (p *handoverPart) ServeHTTP(w http.ResponseWriter, _ *http.Request) {
 	api.Answer(w, report, err)
 }
 
-func (p *handoverPart) problems() []string {
+func (p *handoverPart) problems() problem.List {
 	state, err := p.current()
 	if err != nil {
-		return []string{"the migration stays at stage " + state.Stage() + ": " + err.Error()}
+		return problem.List{problem.New(problem.PodNetwork,
+			"the migration stays at stage %s: %v", state.Stage(), err)}
 	}
 	if state.Finished || !p.kubernetes.synced() {
 		return nil
@@ -126,7 +128,7 @@ func (p *handoverPart) problems() []string {
 		p.ports.Problems(p.datapath.bpf.Tunnels().UnreservedPorts(), time.Now()))
 }
 
-func (p *handoverPart) missingMesh() []string {
+func (p *handoverPart) missingMesh() problem.List {
 	for s := range p.tables.Services.Objects(p.tables.DB.ReadTxn()) {
 		if s.Cluster == p.cfg.Cluster.Name && s.Name.Name == cilium.MeshService {
 			if !p.sawMesh.Swap(true) {
@@ -138,6 +140,8 @@ func (p *handoverPart) missingMesh() []string {
 	if !p.sawMesh.Load() {
 		return nil
 	}
-	return []string{"traffic is still left to Cilium's ClusterMesh, but its Service " + cilium.MeshService +
-		` is gone: enable it again, or run "clustermesh migrate mesh" with --all and then --finish`}
+	return problem.List{problem.New(problem.PodNetwork,
+		"traffic is still left to Cilium's ClusterMesh, but its Service %s is gone",
+		cilium.MeshService).
+		Fix("enable it again, or run \"clustermesh migrate mesh\" with --all and then --finish")}
 }

@@ -6,7 +6,6 @@ import (
 
 	"causeway/agent/internal/health"
 	"causeway/clustermesh/table"
-	"causeway/observe/api"
 )
 
 // healthChecksPart responds to load balancers' health checks, as kube-proxy does.
@@ -26,7 +25,7 @@ func (p *healthChecksPart) Start(_ context.Context, r *runner) error {
 		return nil
 	}
 	gateways := health.NewGateways(p.tables, p.gatewayProxy.proxies.Serving, p.log)
-	r.Report(api.ProblemListen, gateways.Problems)
+	r.problems.Register(gateways.Problems)
 	r.Go(gateways.Run)
 	if p.cfg.Cluster.Chained { // kube-proxy serves the others.
 		return nil
@@ -35,7 +34,7 @@ func (p *healthChecksPart) Start(_ context.Context, r *runner) error {
 	services := health.New(p.tables, p.node.info.NodeName(), source.Synced(), last, p.log)
 	node := health.NewNode(p.cfg.Kubernetes.Healthz, p.tables, source, last, p.log)
 	kubeProxy := health.NewKubeProxy(source, last, p.log)
-	r.Report(api.ProblemListen, services.Problems, node.Problems, kubeProxy.Problems)
+	r.problems.Register(services.Problems, node.Problems, kubeProxy.Problems)
 	r.Go(func(ctx context.Context) error { return kubeProxy.Run(ctx, services, node) })
 	return nil
 }

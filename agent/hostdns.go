@@ -11,7 +11,6 @@ import (
 	"causeway/agent/host/hostdns"
 	"causeway/clustermesh/table"
 	"causeway/lb/l7"
-	"causeway/observe/api"
 )
 
 // hostDNSName names the server's companion group, cgroup and state directory.
@@ -59,7 +58,7 @@ func (p *hostDNSPart) Start(ctx context.Context, r *runner) error {
 	p.services.balancer.EnableStandIns(hostdns.StandInCIDR, filepath.Join(dir, "stand-ins.json"))
 	manager := hostdns.New(cfg)
 	r.Go(infallible(manager.Run))
-	r.Report(api.ProblemHostDNS, manager.Problems)
+	r.problems.Register(manager.Problems)
 	r.bundleLog("host-dns.log", hostdns.LogFile(dir))
 	return nil
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"causeway/agent/internal/hostservices"
+	"causeway/agent/internal/problems"
 	"causeway/clustermesh/table"
 )
 
@@ -35,6 +36,7 @@ func (p *hostServicesPart) Start(_ context.Context, r *runner) error {
 		return err
 	}
 	r.api.HostServices = manager
+	r.problems.RegisterAt(problems.HostServices, manager.Problems)
 	r.Go(manager.Run)
 	return nil
 }

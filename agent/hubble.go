@@ -49,7 +49,7 @@ func (p *hubblePart) Start(_ context.Context, r *runner) error {
 		{Setting: "hubble.listen", Address: p.cfg.Hubble.Listen, Listen: listenTCP, Serve: serveTLS},
 	} {
 		if l.Address != "" {
-			r.Report(api.ProblemListen, l.Problems)
+			r.problems.Register(l.Problems)
 			r.Go(infallible(l.Run))
 		}
 	}

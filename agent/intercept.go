@@ -12,8 +12,8 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/datapath"
 	"causeway/identity"
+	"causeway/internal/problem"
 	"causeway/internal/wait"
-	"causeway/observe/api"
 	"causeway/tunnel"
 )
 
@@ -87,7 +87,7 @@ func (p *interceptPart) Start(_ context.Context, r *runner) (err error) {
 	if p.keeper, err = intercept.New(cfg); err != nil {
 		return err
 	}
-	r.Report(api.ProblemEncryption, p.keeper.Problems, func() []string {
+	r.problems.Register(p.keeper.Problems, func() problem.List {
 		kinds, _ := tunnel.InterfaceKinds() // The upkeep reports a failure of netlink.
 		return intercept.Conflicts(slices.Sorted(maps.Keys(kinds)))
 	})

@@ -2,10 +2,9 @@ package agent
 
 import (
 	"context"
-	"fmt"
 
 	"causeway/clustermesh/table"
-	"causeway/observe/api"
+	"causeway/internal/problem"
 )
 
 // joinedPart tells the administrator of a joined host when to repeat the join.
@@ -18,25 +17,28 @@ type joinedPart struct {
 
 func (p *joinedPart) Start(_ context.Context, r *runner) error {
 	if p.cfg.Joined {
-		r.ReportDegraded(api.ProblemPeer, p.withoutPeers)
-		r.ReportDegraded(api.ProblemEtcd, p.withoutFirstHost)
+		r.problems.Register(p.withoutPeers)
+		r.problems.Register(p.withoutFirstHost)
 	}
 	return nil
 }
 
-func (p *joinedPart) withoutPeers() []string {
+func (p *joinedPart) withoutPeers() problem.List {
 	if !p.store.own().Follower.State().Synced || p.tables.Peers.NumObjects(p.tables.DB.ReadTxn()) > 0 {
 		return nil
 	}
-	return []string{fmt.Sprintf("the group %s is connected with no cluster: on its first host, "+
-		"repeat clustermesh join with a token from clustermesh token create", p.cfg.Cluster.Name)}
+	return problem.List{problem.New(problem.Peer, "the group %s is connected with no cluster", p.cfg.Cluster.Name).
+		Fix("on its first host, repeat clustermesh join with a token from clustermesh token create").
+		Degrading()}
 }
 
-func (p *joinedPart) withoutFirstHost() []string {
+func (p *joinedPart) withoutFirstHost() problem.List {
 	first := endpointHost(p.cfg.KVStore.Endpoints[0])
 	if first == p.cfg.Node.Address.String() || p.store.etcd.Status().Connected {
 		return nil
 	}
-	return []string{fmt.Sprintf("this host expects the group's first host at %s; if that has a new address, "+
-		"repeat clustermesh join here, with a token from clustermesh node token %s", first, p.cfg.Node.Name)}
+	return problem.List{problem.New(problem.Etcd, "this host expects the group's first host at %s", first).
+		Advise("if that has a new address, repeat clustermesh join here, with a token from clustermesh "+
+			"node token %s", p.cfg.Node.Name).
+		Degrading()}
 }

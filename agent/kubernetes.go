@@ -65,7 +65,7 @@ func (p *kubernetesPart) Start(ctx context.Context, r *runner) (err error) {
 	if !p.cilium.primary {
 		p.redirects = p.source.OnLocalRedirects(p.services.balancer.SetLocalRedirects)
 	}
-	r.Report(api.ProblemKubernetes, p.source.Problems)
+	r.problems.Register(p.source.Problems)
 	r.Go(p.source.Run)
 	return nil
 }

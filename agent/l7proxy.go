@@ -14,10 +14,12 @@ import (
 
 	dto "github.com/prometheus/client_model/go"
 
+	"causeway/agent/internal/problems"
 	"causeway/agent/internal/proxy"
 	"causeway/agent/internal/statefile"
 	"causeway/clustermesh/table"
 	"causeway/datapath"
+	"causeway/internal/problem"
 	"causeway/lb"
 	"causeway/lb/l7"
 	"causeway/observe/api"
@@ -56,7 +58,9 @@ func (p *l7ProxyPart) Start(_ context.Context, r *runner) error {
 	}
 	r.ReportResources(proxyResources(p.proxies, p.tables))
 	r.bundleLog("proxy-log.txt", p.proxies.LogFile())
-	r.api.L7 = p.view()
+	view := p.view()
+	r.api.L7 = view
+	r.problems.RegisterSection(problems.Proxies, view.Section)
 	r.api.ProxyMetrics = p.metrics
 	bpf := p.datapath.bpf
 	drain := p.services.balancer.DrainProxiedPorts(bpf.Frontends().L7Addresses(), bpf.Proxy().InUse)
@@ -113,18 +117,19 @@ func proxyResources(proxies *proxy.Proxies, tables *table.Tables) func() []api.R
 func (p *l7ProxyPart) listen(r *runner) (socket string) {
 	socket, listener, err := proxy.ListenPodsFeed(p.cfg.proxyDir())
 	if err != nil && !statefile.Unwritable(err) {
-		r.Report(api.ProblemPolicy, func() []string {
+		r.problems.Register(func() problem.List {
 			if len(p.inspection.keys.Rules()) == 0 {
 				return nil
 			}
-			return []string{"this node cannot inspect TLS: " + err.Error() + "; fix that and restart the agent"}
+			return problem.List{problem.New(problem.Policy, "this node cannot inspect TLS: %v", err).
+				Advise("fix that and restart the agent")}
 		})
 		return p.cfg.Socket
 	}
 	p.listener = listener
 	r.Go(func(ctx context.Context) error {
 		if listener == nil {
-			listener = awaitListener(ctx, r, api.ProblemL7Proxy,
+			listener = awaitListener(ctx, r, problem.L7Proxy,
 				"this node cannot start its L7 proxy, or update its backends and L7 rules",
 				func() bool { wanted, _ := p.wanted(); return wanted },
 				func() (net.Listener, error) {

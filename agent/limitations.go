@@ -5,9 +5,10 @@ import (
 	"slices"
 
 	"causeway/agent/internal/limitations"
+	"causeway/agent/internal/problems"
 	"causeway/clustermesh/table"
+	"causeway/internal/problem"
 	"causeway/k8s"
-	"causeway/observe/api"
 )
 
 // limitationsPart reports the limitations of chained mode that apply to this node.
@@ -22,12 +23,12 @@ func (p *limitationsPart) Start(_ context.Context, r *runner) error {
 	if !p.cfg.Cluster.Chained {
 		return nil
 	}
-	r.api.Limitations = p.find
-	r.api.Acknowledged = p.cfg.Acknowledge
+	r.problems.RegisterAt(problems.Limitations, p.find)
+	r.problems.Acknowledge(p.cfg.Acknowledge)
 	return nil
 }
 
-func (p *limitationsPart) find() []api.Problem {
+func (p *limitationsPart) find() problem.List {
 	source := p.kubernetes.source
 	if source == nil {
 		return nil

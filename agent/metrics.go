@@ -6,7 +6,6 @@ import (
 
 	"causeway/agent/internal/server"
 	"causeway/clustermesh/table"
-	"causeway/observe/api"
 )
 
 // metricsPart serves the Prometheus endpoint.
@@ -22,7 +21,7 @@ func (p *metricsPart) Start(_ context.Context, r *runner) (err error) {
 	if p.port, err = server.OpenMetrics(p.cfg.Metrics.Listen); err != nil {
 		return err
 	}
-	r.Report(api.ProblemListen, p.port.Problems)
+	r.problems.Register(p.port.Problems)
 	r.Go(func(ctx context.Context) error { return p.localAPI.server().ServeMetrics(ctx, p.port, p.isPeers) })
 	return nil
 }

@@ -13,6 +13,7 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/datapath"
 	"causeway/identity"
+	"causeway/internal/problem"
 	"causeway/internal/wait"
 	"causeway/observe/api"
 )
@@ -51,9 +52,11 @@ func (p *nativePart) Start(_ context.Context, r *runner) (err error) {
 	kernel := p.datapath.bpf.Native()
 	if kernel == nil {
 		if p.cfg.Routing == api.RoutingHybrid {
-			r.Report(api.ProblemDatapath, func() []string {
-				return []string{"routing is hybrid, but all traffic is tunneled because the interface with the node IP " +
-					"is not Ethernet: set routing to tunnel, or use another node IP"}
+			r.problems.Register(func() problem.List {
+				return problem.List{problem.New(problem.Datapath,
+					"routing is hybrid, but all traffic is tunneled because the interface with the node IP is "+
+						"not Ethernet").
+					Fix("set routing to tunnel, or use another node IP")}
 			})
 		}
 		return nil
@@ -66,7 +69,7 @@ func (p *nativePart) Start(_ context.Context, r *runner) (err error) {
 		*datapath.NativeSocket
 	}{kernel, p.socket}, time.Now())
 	r.api.Routing = p.router.Status
-	r.Report(api.ProblemDatapath, p.router.Problems)
+	r.problems.Register(p.router.Problems)
 	r.Go(infallible(p.run), func(ctx context.Context) error { return p.socket.Receive(ctx, p.router.Handle) })
 	return nil
 }

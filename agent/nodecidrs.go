@@ -5,10 +5,10 @@ import (
 	"sync"
 	"time"
 
+	"causeway/internal/problem"
 	"causeway/k8s"
 	"causeway/k8s/etcdkeeper"
 	"causeway/k8s/nodecidrs"
-	"causeway/observe/api"
 )
 
 // nodeCIDRsPart reports the nodes to which the controller cannot give a pod CIDR.
@@ -33,9 +33,9 @@ func (p *nodeCIDRsPart) Start(ctx context.Context, r *runner) error {
 		return err
 	}
 	var mu sync.Mutex
-	var problems []string
+	var problems problem.List
 	var expires time.Time
-	r.Report(api.ProblemNodeCIDR, func() []string {
+	r.problems.Register(func() problem.List {
 		mu.Lock()
 		defer mu.Unlock()
 		if time.Now().After(expires) {

@@ -6,8 +6,10 @@ import (
 	"time"
 
 	"causeway/agent/internal/outages"
+	"causeway/agent/internal/problems"
 	"causeway/clustermesh/table"
 	"causeway/identity"
+	"causeway/internal/problem"
 )
 
 // outagesPart explains the nodes that this node cannot reach, and shares them with
@@ -43,6 +45,11 @@ func (p *outagesPart) Start(_ context.Context, r *runner) error {
 	r.api.Unreachable = p.monitor.List
 	r.api.DiagnoseTimeout = p.monitor.ExplainTimeout
 	r.api.MeasureMTU = p.measureMTU
+	if self := p.node.info; self.Chained && !self.EncryptsPods {
+		r.problems.RegisterAt(problems.Neighbors, func() problem.List {
+			return outages.SilentNeighbors(self.NodeName(), p.gossip.member.Overview().Nodes)
+		})
+	}
 	r.Go(p.monitor.Run)
 	return nil
 }

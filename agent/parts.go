@@ -7,6 +7,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/errgroup"
 
+	"causeway/agent/internal/problems"
 	"causeway/agent/internal/resources"
 	"causeway/agent/internal/server"
 	"causeway/clustermesh/reconcile"
@@ -41,7 +42,9 @@ type task = func(ctx context.Context) error
 
 // runner runs parts, and collects their registrations.
 type runner struct {
-	// reconcilers has the problem reporters and the prune callbacks.
+	// problems has the checks from which the status gets its problems.
+	problems *problems.Table
+	// reconcilers has the prune callbacks.
 	reconcilers reconcile.Group
 	// api has the handlers and status sources of the local API. Each part sets
 	// its own in Start.
@@ -61,7 +64,7 @@ type runner struct {
 // started, in reverse order. It returns the first error of a Start or a task,
 // joined with the errors of Close.
 func runParts(ctx context.Context, parts []part) (err error) {
-	r := &runner{metrics: prometheus.NewRegistry()}
+	r := &runner{problems: problems.NewTable(), metrics: prometheus.NewRegistry()}
 	r.tasks, r.ctx = errgroup.WithContext(ctx)
 	for _, p := range parts {
 		if err := p.Start(r.ctx, r); err != nil {
@@ -84,15 +87,6 @@ func (r *runner) Go(tasks ...task) { r.pending = append(r.pending, tasks...) }
 // GoNow runs a task immediately, so the task must not use a later part. If it
 // fails, the context of the remaining Start calls is canceled.
 func (r *runner) GoNow(t task) { r.tasks.Go(func() error { return t(r.ctx) }) }
-
-// Report registers functions whose results appear in the status as problems
-// with the given ID, one of the api.Problem constants.
-func (r *runner) Report(id string, problems ...func() []string) { r.reconcilers.AskAs(id, problems...) }
-
-// ReportDegraded is Report for problems that only degrade the node.
-func (r *runner) ReportDegraded(id string, problems func() []string) {
-	r.api.Impairments = append(r.api.Impairments, func() (string, []string) { return id, problems() })
-}
 
 // infallible turns a function that cannot fail into a task.
 func infallible(run func(ctx context.Context)) task {

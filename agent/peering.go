@@ -17,7 +17,6 @@ import (
 	"causeway/identity"
 	"causeway/identity/pki"
 	"causeway/kvstore/etcd"
-	"causeway/observe/api"
 )
 
 // maxTokenEndpoints is the number of nodes listed in a token, so that it stays
@@ -59,7 +58,7 @@ func (p *peeringPart) Start(_ context.Context, r *runner) (err error) {
 
 	p.serve(p.config(address, node), r)
 	r.api.ChangeKeys = p.service.Keys.Change
-	r.Report(api.ProblemGossip, p.service.Keys.Problems)
+	r.problems.Register(p.service.Keys.Problems)
 	r.Go(func(ctx context.Context) error { return p.keyring.syncer.RepairPeers(ctx, p.service.Keys.Repair) })
 	r.ReportResources(p.aliasUsage)
 	r.Go(infallible(p.datapath.reached.Run))
@@ -77,9 +76,7 @@ func (p *peeringPart) serve(cfg peering.Config, r *runner) {
 	r.api.Access = p.service.Decisions
 	r.api.FormerPeers = p.service.Decisions.FormerPeers
 	r.api.EditScope = p.service.EditScope
-	r.Report(api.ProblemCertificate, p.service.Problems)
-	r.Report(api.ProblemPeer, p.service.Decisions.Problems)
-	r.Report(api.ProblemMerge, p.service.MergeProblems)
+	r.problems.Register(p.service.Problems, p.service.Decisions.Problems, p.service.MergeProblems)
 	r.Go(func(ctx context.Context) error { return p.service.Run(ctx, p.listener) })
 }
 

@@ -6,8 +6,10 @@ import (
 	"net/netip"
 
 	"causeway/agent/internal/peers"
+	"causeway/agent/internal/problems"
 	"causeway/agent/internal/wallclock"
 	"causeway/clustermesh/table"
+	"causeway/internal/problem"
 	"causeway/observe/api"
 	"causeway/tunnel/transit"
 )
@@ -44,7 +46,7 @@ func (p *peersPart) Start(ctx context.Context, r *runner) error {
 	if err := p.watch(ctx, p.config(ctx), r); err != nil {
 		return err
 	}
-	r.Report(api.ProblemCertificate, p.watches.Certs.Problems)
+	r.problems.Register(p.watches.Certs.Problems)
 	r.Go(p.watches.Certs.Run)
 	return nil
 }
@@ -82,9 +84,10 @@ func (p *peersPart) watch(ctx context.Context, cfg peers.Config, r *runner) erro
 	}
 	r.api.Peers = p.watches
 	r.api.Certs = p.watches.Certs
-	r.Report(api.ProblemAliasConflict, p.watches.Problems)
-	r.ReportDegraded(api.ProblemAliasConflict, p.watches.Impairments)
-	r.Report(api.ProblemPeer, p.watches.Waiting)
+	r.problems.RegisterSection(problems.Stores, func(s *api.Status) problem.List {
+		return cfg.Channels.Section(s, cfg.Refusals)
+	})
+	r.problems.Register(p.watches.Problems, p.watches.Impairments, p.watches.Waiting)
 	r.GoNow(p.watches.Run)
 	return nil
 }

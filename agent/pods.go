@@ -11,6 +11,7 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/datapath"
 	"causeway/identity"
+	"causeway/internal/problem"
 	"causeway/observe/api"
 )
 
@@ -65,7 +66,7 @@ func (p *podsPart) Start(_ context.Context, r *runner) error {
 		source.OnPodLabels(p.manager.Relabel)
 	}
 	r.api.Pods = p.manager
-	r.Report(api.ProblemPodNetwork, p.manager.Problems, func() []string {
+	r.problems.Register(p.manager.Problems, func() problem.List {
 		return clustermesh.LostClaims(p.tables, p.node.info.NodeName())
 	})
 	r.ReportResources(p.manager.Usage)

@@ -95,7 +95,7 @@ func (p *policiesPart) enforce(cfg policies.Config, r *runner) (err error) {
 	r.api.Policies = p.enforcer
 	r.api.PolicyRules = p.enforcer.AllRules
 	r.api.PolicyMode = p.enforcer.Mode
-	r.Report(api.ProblemPolicy, p.enforcer.Problems)
+	r.problems.Register(p.enforcer.Problems)
 	r.reconcilers.OnPrune(p.enforcer.Settle)
 	r.Go(p.enforcer.Run)
 	return nil

@@ -10,10 +10,10 @@ import (
 
 	"causeway/agent/internal/links"
 	"causeway/agent/internal/peers"
+	"causeway/agent/internal/problems"
 	"causeway/clustermesh/table"
 	"causeway/datapath"
 	"causeway/identity"
-	"causeway/observe/api"
 	"causeway/tunnel"
 )
 
@@ -53,8 +53,8 @@ func (p *probesPart) Start(_ context.Context, r *runner) (err error) {
 		Cluster: p.cfg.Cluster.Name, Links: p.links, Ports: ports, Gossip: p.cfg.Gossip.Port,
 		Alive: func() []identity.Node { return liveNodes(p.tables, p.cfg.Cluster.Name) }, Dropped: peers.Dropped,
 	}
-	r.Report(api.ProblemBlocked, own.Problems)
-	r.api.CodedProblems = append(r.api.CodedProblems, func() []api.Problem { return ownMTUProblems(own) })
+	r.problems.Register(own.Problems)
+	r.problems.RegisterAt(problems.Network, own.Narrowed)
 	r.Go(p.dispatchReplies)
 
 	// A chained cluster needs its tunnel too: for proxies, deny rules and the confirmation of backends.
@@ -81,14 +81,6 @@ func (p *probesPart) dispatchReplies(ctx context.Context) error {
 		return errors.New("can no longer read datapath probe replies")
 	}
 	return nil
-}
-
-// ownMTUProblems have a code, by which troubleshoot tells them from those of peers.
-func ownMTUProblems(own *links.Own) (problems []api.Problem) {
-	for _, message := range own.Narrowed() {
-		problems = append(problems, api.Problem{ID: api.ProblemPathMTU, Code: api.CodeOwnCluster, Message: message, Degraded: true})
-	}
-	return problems
 }
 
 // mtuTo implements links.Config.MTUTo. The tunnel within the cluster carries larger packets than

@@ -8,7 +8,6 @@ import (
 	"causeway/agent/internal/realips"
 	"causeway/clustermesh/table"
 	"causeway/identity"
-	"causeway/observe/api"
 	"causeway/tunnel"
 )
 
@@ -41,7 +40,7 @@ func (p *realIPsPart) Start(_ context.Context, r *runner) (err error) {
 	}
 	p.routes.inheritedPods = nil
 	p.routes.kernel.HasPod = keeper.HasPod
-	r.Report(api.ProblemDatapath, keeper.Problems)
+	r.problems.Register(keeper.Problems)
 	r.Go(keeper.RoutePods)
 	if p.cfg.Cluster.RouteByAddress {
 		p.upkeep.checks.Add(p.rules.Keep)

@@ -17,7 +17,6 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/identity"
 	"causeway/lb"
-	"causeway/observe/api"
 )
 
 // reconcilersPart applies the tables to the kernel and to etcd.
@@ -125,6 +124,6 @@ func addReconciler[T any](
 	reconciler.Prune()
 	r.reconcilers.OnPrune(reconciler.Prune)
 	r.reconcilers.OnOverflow(reconciler.Overflow)
-	r.Report(api.ProblemNotApplied, reconciler.Problems)
+	r.problems.Register(reconciler.Problems)
 	r.Go(reconciler.Run)
 }

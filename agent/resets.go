@@ -10,7 +10,6 @@ import (
 	"causeway/agent/internal/resets"
 	"causeway/clustermesh/table"
 	"causeway/lb/l7/state"
-	"causeway/observe/api"
 )
 
 // resetsPart resets the connections to dead nodes' backends, and to the standbys of
@@ -51,8 +50,7 @@ func (p *resetsPart) Start(ctx context.Context, r *runner) error {
 	})
 
 	r.api.Resets = func() (dead, failback map[string]uint64) { return resetter.Counts(), failbacks.Counts() }
-	r.Report(api.ProblemDatapath, resetter.Problems)
-	r.Report(api.ProblemDatapath, failbacks.Problems)
+	r.problems.Register(resetter.Problems, failbacks.Problems)
 	r.Go(resetter.Run, failbacks.Run)
 	return nil
 }

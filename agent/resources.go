@@ -8,7 +8,9 @@ import (
 	"slices"
 	"time"
 
+	"causeway/agent/internal/problems"
 	"causeway/clustermesh/table"
+	"causeway/internal/problem"
 	"causeway/observe/api"
 )
 
@@ -63,18 +65,21 @@ type resourcesPart struct {
 }
 
 func (p *resourcesPart) Start(_ context.Context, r *runner) error {
-	r.api.Resources = func() ([]api.ResourceUsage, []string) { return r.resources.Read(time.Now()) }
+	r.problems.RegisterSection(problems.Resources, func(s *api.Status) (found problem.List) {
+		s.Resources, found = r.resources.Read(time.Now())
+		return found
+	})
 	r.Go(func(ctx context.Context) error {
 		var logged int
 		var loggedAt time.Time
 		for tick := time.Tick(resourceInterval); ; {
 			// The log still names the heaviest pod when the problem has cleared.
-			_, problems := r.resources.Read(time.Now())
-			if len(problems) > logged || (len(problems) > 0 && time.Since(loggedAt) > 5*time.Minute) {
-				p.log.Warn("resources are exhausted", "problems", problems)
+			_, found := r.resources.Read(time.Now())
+			if len(found) > logged || (len(found) > 0 && time.Since(loggedAt) > 5*time.Minute) {
+				p.log.Warn("resources are exhausted", "problems", found.Messages())
 				loggedAt = time.Now()
 			}
-			logged = len(problems)
+			logged = len(found)
 			select {
 			case <-tick:
 			case <-ctx.Done():

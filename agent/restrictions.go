@@ -6,7 +6,7 @@ import (
 
 	"causeway/agent/internal/gateway/restricted"
 	"causeway/clustermesh/table"
-	"causeway/observe/api"
+	"causeway/internal/problem"
 	"causeway/tunnel"
 )
 
@@ -38,10 +38,7 @@ func (p *restrictionsPart) Start(_ context.Context, r *runner) (err error) {
 		Publish: p.node.own.SetBypasses,
 	})
 	p.upkeep.checks.Add(p.rules.Keep)
-	r.Report(api.ProblemL7Proxy, keeper.Closed)
-	r.Report(api.ProblemPolicy, keeper.Bypasses)
-	r.Report(api.ProblemPolicy, p.outdated)
-	r.Report(api.ProblemWithheld, keeper.Withheld)
+	r.problems.Register(keeper.Closed, keeper.Bypasses, p.outdated, keeper.Withheld)
 	r.Go(keeper.Run)
 	return nil
 }
@@ -49,9 +46,11 @@ func (p *restrictionsPart) Start(_ context.Context, r *runner) (err error) {
 func (p *restrictionsPart) Close() error { return p.rules.Close() }
 
 // outdated reports a node that has started without etcd, in a cluster with routes.
-func (p *restrictionsPart) outdated() []string {
+func (p *restrictionsPart) outdated() problem.List {
 	if rows := p.gatewayRows.rows; !rows.Restored() || rows.Listed() {
 		return nil
 	}
-	return []string{"this node uses the access controls that it last saved, and lacks any newer ones until it reads etcd"}
+	return problem.List{problem.New(problem.Policy,
+		"this node uses the access controls that it last saved, and lacks any newer ones until it "+
+			"reads etcd")}
 }

@@ -44,7 +44,7 @@ func (p *scopesPart) Start(_ context.Context, r *runner) error {
 	p.keeper = exports.New(cfg)
 
 	r.api.PeerVisible = p.visibleTo
-	r.Report(api.ProblemNotApplied, p.keeper.Problems)
+	r.problems.Register(p.keeper.Problems)
 	r.Go(p.keeper.Run)
 	return nil
 }

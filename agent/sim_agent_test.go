@@ -11,6 +11,7 @@ import (
 
 	"causeway/agent/internal/peers"
 	"causeway/agent/internal/pods"
+	"causeway/agent/internal/problems"
 	"causeway/agent/internal/server"
 	"causeway/agent/internal/services"
 	"causeway/agent/internal/tunnels"
@@ -23,6 +24,7 @@ import (
 	"causeway/datapath"
 	"causeway/identity"
 	"causeway/identity/pki"
+	"causeway/internal/problem"
 	"causeway/internal/version"
 	"causeway/internal/wait"
 	"causeway/kvstore"
@@ -166,7 +168,7 @@ func (a *simAgent) wire() []part {
 type simStateDirPart struct{ *stateDirPart }
 
 func (p simStateDirPart) Start(_ context.Context, r *runner) error {
-	r.Report(api.ProblemStateDir, p.problems)
+	r.problems.Register(p.problems)
 	return nil
 }
 
@@ -221,15 +223,15 @@ func (a *simAgent) startPolicies(ctx context.Context, r *runner) error {
 
 // reportWithheld stands in for restrictionsPart, which needs the kernel.
 func (a *simAgent) reportWithheld(_ context.Context, r *runner) error {
-	r.Report(api.ProblemWithheld, func() (problems []string) {
+	r.problems.Register(func() (found problem.List) {
 		read := a.tables.DB.ReadTxn()
 		for _, namespace := range history.Namespaces {
 			declared := a.tables.ServicesNamed(read, lb.Name{Namespace: namespace, Name: "web"})
 			for _, w := range table.Withheld(a.tables, read, a.cfg.Cluster.Name, declared) {
-				problems = append(problems, w.String())
+				found = append(found, problem.New(problem.Withheld, "%s", w))
 			}
 		}
-		return problems
+		return found
 	})
 	return nil
 }
@@ -351,7 +353,9 @@ func (a *simAgent) startAPI(_ context.Context, r *runner) error {
 	r.api.Now = a.clock.Now
 	r.api.Tables = a.tables
 	r.api.Refusals = a.refusals
-	r.api.ProblemsByID = r.reconcilers.ProblemsByID
+	r.api.Problems = r.problems
+	r.problems.RegisterRules(a.tables, a.refusals)
+	r.problems.RegisterSection(problems.Encryption, a.encryption.enc.Section)
 	r.api.Encryption = a.encryption.enc
 	r.api.Datapath = simHealthy{}
 	r.api.Gossip = simHealthy{}
@@ -383,9 +387,7 @@ type simHealthy struct {
 func (simHealthy) Attach() string                          { return "tcx" }
 func (simHealthy) Drops() ([]datapath.Drop, error)         { return nil, nil }
 func (simHealthy) Overview() gossip.Overview               { return gossip.Overview{} }
-func (simHealthy) Summary() (api.L7Summary, []string)      { return api.L7Summary{}, nil }
 func (simHealthy) Handle(*http.ServeMux)                   {}
-func (simHealthy) Failovers() []string                     { return nil }
 func (simHealthy) Shares(bool) map[lb.PortKey]*api.Serving { return nil }
 func (simHealthy) SetPeers([]string)                       {}
 func (simHealthy) Open(string)                             {}

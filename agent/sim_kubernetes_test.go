@@ -229,7 +229,7 @@ func (a *simAgent) startKubernetes(_ context.Context, r *runner) error {
 		Cluster: a.cfg.info(), Node: a.cfg.Node.Name, Store: a.etcd, Tables: a.tables, Synced: synced, Log: a.log,
 		Tell: func(clustermesh.News) {},
 	})
-	r.Report(api.ProblemExport, func() []string { return exporterProblems(a.export.exporter.State()) })
+	r.problems.Register(a.export.exporter.Problems)
 	r.Go(a.export.exporter.Run, infallible(func(ctx context.Context) {
 		if a.export.awaitRows(ctx) {
 			close(synced)

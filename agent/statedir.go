@@ -3,16 +3,14 @@ package agent
 import (
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"net"
-	"sync/atomic"
 	"syscall"
 	"time"
 
 	"causeway/agent/internal/statefile"
+	"causeway/internal/problem"
 	"causeway/internal/wait"
-	"causeway/observe/api"
 )
 
 // stateDirInterval is how often the state directory is tested, and stateDirRetry
@@ -27,7 +25,7 @@ type stateDirPart struct {
 }
 
 func (p *stateDirPart) Start(_ context.Context, r *runner) error {
-	r.Report(api.ProblemStateDir, p.problems)
+	r.problems.Register(p.problems)
 	r.Go(p.run)
 	return nil
 }
@@ -57,7 +55,7 @@ func (p *stateDirPart) run(ctx context.Context) error {
 	return nil
 }
 
-func (p *stateDirPart) problems() []string {
+func (p *stateDirPart) problems() problem.List {
 	err := statefile.Failure(p.cfg.StateDir)
 	if err == nil {
 		return nil
@@ -65,8 +63,10 @@ func (p *stateDirPart) problems() []string {
 	if errno := syscall.Errno(0); statefile.Unwritable(err) && errors.As(err, &errno) {
 		err = errno // without the name of a temporary file
 	}
-	return []string{fmt.Sprintf("cannot write to the state directory %s (%v), so new pods, peers, keys and "+
-		"transit changes may fail on this node: free disk space, or make it writable", p.cfg.StateDir, err)}
+	return problem.List{problem.New(problem.StateDir,
+		"cannot write to the state directory %s (%v), so new pods, peers, keys and transit changes "+
+			"may fail on this node", p.cfg.StateDir, err).
+		Fix("free disk space, or make it writable")}
 }
 
 // awaitListener retries opening a socket in the state directory, and reports the
@@ -74,20 +74,20 @@ func (p *stateDirPart) problems() []string {
 func awaitListener(
 	ctx context.Context, r *runner, id, effect string, affected func() bool, listen func() (net.Listener, error),
 ) net.Listener {
-	var failure atomic.Pointer[error]
-	defer failure.Store(nil)
-	r.Report(id, func() []string {
-		if err := failure.Load(); err != nil && affected() {
-			return []string{fmt.Sprintf("%s: %v", effect, *err)}
+	var failure problem.Failure
+	defer failure.Set(nil)
+	r.problems.Register(func() problem.List {
+		if failure.Err() == nil || !affected() {
+			return nil
 		}
-		return nil
+		return failure.Report(func(err error) problem.Problem { return problem.New(id, "%s: %v", effect, err) })
 	})
 	for ; ctx.Err() == nil; wait.Sleep(ctx, stateDirRetry) {
 		listener, err := listen()
 		if err == nil {
 			return listener
 		}
-		failure.Store(&err)
+		failure.Set(err)
 	}
 	return nil
 }

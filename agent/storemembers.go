@@ -5,9 +5,12 @@ import (
 	"sync"
 	"time"
 
+	"causeway/agent/internal/problems"
+	"causeway/internal/problem"
 	"causeway/k8s"
 	"causeway/k8s/etcdkeeper"
 	"causeway/k8s/etcdkeeper/plan"
+	"causeway/observe/api"
 )
 
 const (
@@ -38,7 +41,7 @@ func (p *storePart) reportMembers(ctx context.Context, r *runner) error {
 	var mu sync.Mutex
 	var report plan.Report
 	var expires time.Time
-	r.api.EtcdMembers = func() (problems, changes []string) {
+	r.problems.RegisterSection(problems.EtcdMembers, func(s *api.Status) problem.List {
 		mu.Lock()
 		defer mu.Unlock()
 		if time.Now().After(expires) {
@@ -50,10 +53,7 @@ func (p *storePart) reportMembers(ctx context.Context, r *runner) error {
 				report, expires = stored.Report, time.Now().Add(reportTTL)
 			}
 		}
-		if report.NoQuorum == "" || p.etcd.Status().Connected { // Then the report is outdated.
-			return report.Problems, report.Changes
-		}
-		return append([]string{report.NoQuorum}, report.Problems...), report.Changes
-	}
+		return problems.OfEtcdMembers(s, report)
+	})
 	return nil
 }

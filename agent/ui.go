@@ -12,7 +12,6 @@ import (
 	"causeway/clustermesh/peering"
 	"causeway/identity/pki"
 	"causeway/internal/connlimit"
-	"causeway/observe/api"
 )
 
 // maxUIConnections leaves room for the 256 flow queries that a node admits.
@@ -46,7 +45,7 @@ func (p *uiPart) Start(_ context.Context, r *runner) error {
 			return p.localAPI.server().ServeUI(ctx, tls.NewListener(connlimit.Listener(l, maxUIConnections), config))
 		},
 	}
-	r.Report(api.ProblemListen, l.Problems)
+	r.problems.Register(l.Problems)
 	r.Go(infallible(l.Run))
 	return nil
 }

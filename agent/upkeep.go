@@ -6,7 +6,6 @@ import (
 	"log/slog"
 
 	"causeway/internal/wait"
-	"causeway/observe/api"
 	"causeway/tunnel"
 )
 
@@ -61,7 +60,7 @@ func (p *upkeepPart) Start(_ context.Context, r *runner) (err error) {
 	p.checks.Add(p.routes.locals.Keep)
 	p.checks.Add(p.firewall.rules.Keep)
 	r.api.Repairs = p.checks.Repairs
-	r.Report(api.ProblemDatapath, p.checks.Problems)
+	r.problems.Register(p.checks.Problems)
 	r.Go(p.run)
 	return nil
 }

@@ -40,7 +40,7 @@ func (p *vxlanPortPart) Start(context.Context, *runner) error {
 	}
 	conflict := fmt.Errorf("the cluster's network uses UDP port %d for its VXLAN device %s: %s; "+
 		"if that device is no longer used, delete it and %s",
-		p.cfg.Node.VXLANPort, owner, tunnel.ChangePortAdvice, file)
+		p.cfg.Node.VXLANPort, owner, tunnel.ChangePortAdvice(), file)
 	return errors.Join(conflict, err, released)
 }
 

@@ -74,7 +74,7 @@ func (p *workloadIdentityPart) Start(_ context.Context, r *runner) error {
 		}
 	}
 	p.server = workloads.New(cfg)
-	r.Report(api.ProblemWorkloadIdentity, p.server.Problems)
+	r.problems.Register(p.server.Problems)
 	r.api.Workloads = p.server
 	r.Go(p.server.Run)
 	return nil

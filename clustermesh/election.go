@@ -11,6 +11,7 @@ import (
 
 	"causeway/identity"
 	"causeway/internal/codec"
+	"causeway/internal/problem"
 	"causeway/kvstore"
 )
 
@@ -50,8 +51,10 @@ type leadership struct {
 	// previous term.
 	Term  uint64    `json:"term"`
 	Since time.Time `json:"since"`
-	// Problems is only in termKey; see SetLeaderProblems.
+	// Problems is only in termKey; see SetLeaderProblems. Services has the subject of
+	// each, or "".
 	Problems []string `json:"problems,omitempty"`
+	Services []string `json:"services,omitempty"`
 
 	revision int64
 }
@@ -78,9 +81,9 @@ func decodeLeadership(e kvstore.Entry) leadership {
 // election is an agent's view of the election.
 type election struct {
 	known    bool
-	leader   leadership // revision is 0 if there is no leader
-	term     uint64     // highest term seen, even if etcd has since lost its data
-	problems []string   // from termKey
+	leader   leadership   // revision is 0 if there is no leader
+	term     uint64       // highest term seen, even if etcd has since lost its data
+	problems problem.List // from termKey
 }
 
 // apply applies watch events for the election keys.
@@ -93,7 +96,7 @@ func (e *election) apply(batch kvstore.Batch) {
 			e.term = max(e.term, l.Term)
 		}
 		if ev.Key == termKey {
-			e.problems = l.Problems
+			e.problems = l.problems()
 		}
 		// Ignore late events about a leader that preceded this agent.
 		if ev.Key == leaderKey && (batch.Listed || ev.Revision > e.leader.revision) {

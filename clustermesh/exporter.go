@@ -13,6 +13,7 @@ import (
 
 	"causeway/clustermesh/table"
 	"causeway/identity"
+	"causeway/internal/problem"
 	"causeway/internal/wait"
 	"causeway/kvstore"
 )
@@ -61,7 +62,10 @@ type Exporter struct {
 
 	mu             sync.Mutex
 	state          ExporterState
-	leaderProblems []string
+	leaderProblems problem.List
+	// failure is the error of state.LastError, and failingSince when publishing last began to fail.
+	failure      error
+	failingSince time.Time
 	// observations holds the unprocessed etcd changes observed while this agent
 	// leads. relisted is true if a listing may have hidden some changes.
 	observations []observation
@@ -206,10 +210,31 @@ func (e *Exporter) unsettled() []item {
 func (e *Exporter) setError(err error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.state.LastError = ""
-	if err != nil {
-		e.state.LastError = err.Error()
+	if err == nil {
+		e.state.LastError = ""
+		return
 	}
+
+	if e.state.LastError == "" {
+		e.failingSince = time.Now()
+	}
+	e.failure = err
+	e.state.LastError = err.Error()
+}
+
+// Problems reports that this agent leads, and has not published everything.
+func (e *Exporter) Problems() problem.List {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if e.state.LastError == "" {
+		return nil
+	}
+
+	p := problem.New(problem.Export, "some services could not be exported: %s", e.state.LastError).Began(e.failingSince)
+	if errors.Is(e.failure, kvstore.ErrUnavailable) {
+		p = p.Because(problem.EtcdDown(e.Cluster.Name))
+	}
+	return problem.List{p}
 }
 
 // errDeposed means that another agent is, or may become, the leader.

@@ -2,7 +2,6 @@ package clustermesh
 
 import (
 	"context"
-	"fmt"
 	"net/netip"
 	"slices"
 
@@ -10,6 +9,7 @@ import (
 
 	"causeway/clustermesh/table"
 	"causeway/identity"
+	"causeway/internal/problem"
 )
 
 // This file has Own's part in a cluster that is routed by address.
@@ -72,7 +72,7 @@ func (l *Own) SetRanges(ctx context.Context, stored []netip.Prefix) {
 
 // LostClaims describes this node's pods whose addresses another node has claimed
 // since.
-func LostClaims(t *table.Tables, self identity.NodeName) (problems []string) {
+func LostClaims(t *table.Tables, self identity.NodeName) (problems problem.List) {
 	txn := t.DB.ReadTxn()
 	for row := range t.Endpoints.All(txn) {
 		for _, ip := range row.Object.Addresses() {
@@ -80,9 +80,11 @@ func LostClaims(t *table.Tables, self identity.NodeName) (problems []string) {
 			owner, _, ok := t.Addresses.Get(txn, t.Addresses.ByKey(key))
 			if ok && owner.Object.Node != self.Node &&
 				(owner.Object.Identity.Reserved() || owner.Object.Claimed >= row.Object.Claimed) {
-				problems = append(problems, fmt.Sprintf("pod %s is not connected to other clusters: "+
-					"its address %s now belongs to node %s; recreate the pod",
-					row.Object.ID(), ip, owner.Object.Node))
+				problems = append(problems, problem.New(problem.PodNetwork,
+					"pod %s is not connected to other clusters: its address %s now belongs to node %s",
+					row.Object.ID(), ip, owner.Object.Node).
+					Advise("recreate the pod").
+					About(problem.Pod, row.Object.ID()))
 			}
 		}
 	}

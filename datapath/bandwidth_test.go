@@ -214,7 +214,7 @@ func TestUnknownIngressQdiscIsRejected(t *testing.T) {
 	})
 
 	n.restart()
-	if problems := strings.Join(n.dp.Problems(), "\n"); !strings.Contains(problems, "has an ingress qdisc") {
+	if problems := strings.Join(n.dp.Problems().Messages(), "\n"); !strings.Contains(problems, "has an ingress qdisc") {
 		t.Errorf("after a restart, the problems are %q", problems)
 	}
 }

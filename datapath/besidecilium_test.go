@@ -75,7 +75,7 @@ func TestBesideCilium(t *testing.T) {
 	})
 	defer n.keepFilters()()
 	testenv.Eventually(t, "the neighbour is named", func() bool {
-		p := n.dp.Problems()
+		p := n.dp.Problems().Messages()
 		return len(p) == 1 && strings.Contains(p[0],
 			"on interface "+client.link.Name+", a filter of kind u32 and priority 1 runs before Causeway's BPF program")
 	})

@@ -13,6 +13,8 @@ import (
 	"syscall"
 
 	"github.com/cilium/ebpf"
+
+	"causeway/internal/problem"
 )
 
 // socketHook is one of the socket load balancer's programs.
@@ -53,7 +55,7 @@ type socketAttacher struct {
 
 	mu       sync.Mutex
 	attached map[uint64]bool // children, by cgroup ID
-	problems []string
+	problems problem.Latest
 }
 
 // attach attaches the programs to the cgroup or to its children, and then
@@ -83,10 +85,11 @@ func (s *socketAttacher) attachChildren() (attached int, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	defer func() {
-		s.problems = nil
+		var failures []string
 		if err != nil {
-			s.problems = strings.Split(err.Error(), "\n")
+			failures = strings.Split(err.Error(), "\n")
 		}
+		s.problems.Set(problem.Reported(problem.Datapath, failures...).Sorted()...)
 	}()
 	paths, err := childrenOf(s.cgroup)
 	if err != nil {
@@ -171,10 +174,4 @@ func (s *socketAttacher) refresh() {
 	if s.perChild {
 		_, _ = s.attachChildren() // Problems reports the error.
 	}
-}
-
-func (s *socketAttacher) listProblems() []string {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return slices.Sorted(slices.Values(s.problems))
 }

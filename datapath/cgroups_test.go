@@ -134,7 +134,7 @@ func TestChildCgroupsExplainFailures(t *testing.T) {
 	must(t, n.dp.Close())
 	n.config.ChildCgroups = true
 	n.load()
-	if p := n.dp.Problems(); len(p) != 1 || !strings.Contains(p[0], "pods run directly in the cgroup") {
+	if p := n.dp.Problems().Messages(); len(p) != 1 || !strings.Contains(p[0], "pods run directly in the cgroup") {
 		t.Errorf("in the root cgroup, the problems are %q", p)
 	}
 

@@ -13,6 +13,8 @@ import (
 
 	"github.com/cilium/ebpf"
 	"golang.org/x/sys/unix"
+
+	"causeway/internal/problem"
 )
 
 // connDir has the pins of the maps whose names start with connPrefix, and of the
@@ -62,7 +64,7 @@ type connTables struct {
 	mu    sync.Mutex
 	round uint32
 	// failure is the last upkeep's.
-	failure atomic.Pointer[error]
+	failure problem.Failure
 }
 
 // connTable is a table in use.

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"causeway/internal/problem"
 	"causeway/internal/wait"
 )
 
@@ -67,7 +68,8 @@ func (d *Datapath) Connections() (all []Usage) {
 func (d *Datapath) KeepConnections(ctx context.Context) error {
 	for {
 		err := errors.Join(d.ports.follow(), d.conns.each((*connTable).upkeep))
-		if before := d.conns.failure.Swap(&err); err != nil && (before == nil || *before == nil) {
+		before := d.conns.failure.Set(err)
+		if err != nil && before == nil {
 			d.log.Error("failed to maintain the connection tables", "error", err)
 		}
 		if !wait.Sleep(ctx, wait.Aligned(upkeepInterval)) {
@@ -76,11 +78,10 @@ func (d *Datapath) KeepConnections(ctx context.Context) error {
 	}
 }
 
-func (c *connTables) problems() []string {
-	if err := c.failure.Load(); err != nil && *err != nil {
-		return []string{fmt.Sprintf("the connection tables may not grow, and their usage is outdated: %v", *err)}
-	}
-	return nil
+func (c *connTables) problems() problem.List {
+	return c.failure.Report(func(err error) problem.Problem {
+		return problem.New(problem.Datapath, "the connection tables may not grow, and their usage is outdated: %v", err)
+	})
 }
 
 func (c *connTables) each(do func(*connTable) error) (err error) {

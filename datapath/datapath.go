@@ -14,6 +14,7 @@ import (
 	"github.com/cilium/ebpf"
 
 	"causeway/identity"
+	"causeway/internal/problem"
 	"causeway/lb/routing"
 )
 
@@ -132,7 +133,7 @@ type Datapath struct {
 	// outsideL3 is loaded only if there are l3Names, or the underlay has no link-layer header.
 	outsideL3  outsideL3Programs
 	l3Names    []string
-	l3Problems atomic.Pointer[[]string]
+	l3Problems problem.Latest
 	// underlayIndex is set with outsideL3, whatever the type of that interface.
 	underlayIndex int
 

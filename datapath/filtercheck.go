@@ -11,6 +11,8 @@ import (
 
 	"github.com/cilium/ebpf"
 	"github.com/vishvananda/netlink"
+
+	"causeway/internal/problem"
 )
 
 // Without tcx, other software can remove or preempt a device's filters. Cilium,
@@ -49,14 +51,19 @@ func (d *Datapath) KeepFilters(ctx context.Context) error {
 // Problems describes foreign tc filters that keep packets from reaching ours,
 // cgroups without the socket programs, a lack of NAT ports, a failed upkeep of the
 // connection tables, and why Config.Masquerade has no effect.
-func (d *Datapath) Problems() []string {
-	others := slices.Concat(d.sockets.listProblems(), d.portProblems(), d.conns.problems())
+func (d *Datapath) Problems() problem.List {
+	others := slices.Concat(d.sockets.problems.Problems(), d.portProblems(), d.conns.problems())
 	if reason := d.masqueradeOff.Load(); reason != nil {
-		others = append(others, masqueradeIsOff+*reason)
+		others = append(others, problem.New(problem.Datapath, masqueradeIsOff+"%s", *reason))
 	}
+
 	d.attacher.mu.Lock()
 	defer d.attacher.mu.Unlock()
-	return append(slices.Sorted(maps.Values(d.attacher.problems)), others...)
+	var filters problem.List
+	for name, detail := range d.attacher.problems {
+		filters = append(filters, problem.New(problem.Datapath, "%s", detail).About(problem.Object, name))
+	}
+	return append(filters.Sorted(), others...)
 }
 
 // setFilter installs a filter and records it for restoreFilters.

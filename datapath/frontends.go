@@ -8,6 +8,7 @@ import (
 
 	"causeway/identity"
 	"causeway/internal/l4"
+	"causeway/internal/problem"
 	"causeway/lb"
 )
 
@@ -167,7 +168,7 @@ func (m *FrontendMap) LacksMaglev(port lb.PortKey) bool {
 }
 
 // MaglevShortage describes the ports for which LacksMaglev is true, if there are any.
-func (m *FrontendMap) MaglevShortage() []string {
+func (m *FrontendMap) MaglevShortage() problem.List {
 	m.b.mu.Lock()
 	defer m.b.mu.Unlock()
 	lacking := 0
@@ -180,9 +181,14 @@ func (m *FrontendMap) MaglevShortage() []string {
 		return nil
 	}
 
-	return []string{fmt.Sprintf("the resource maglev-pages is full with %d Maglev tables, so %d more Service ports "+
-		`choose backends at random, as "clustermesh service list" shows: set %s to %s on Services that do not need Maglev`,
-		int(m.b.maps.maglev.m.MaxEntries())/maglevPages, lacking, lb.AnnotationAlgorithm, lb.AlgorithmRandom)}
+	return problem.List{problem.New(problem.ResourceExhausted,
+		"the resource maglev-pages is full with %d Maglev tables, so %d more Service ports choose "+
+			"backends at random, as \"clustermesh service list\" shows",
+		int(m.b.maps.maglev.m.MaxEntries())/maglevPages, lacking).
+		Fix("set %s to %s on Services that do not need Maglev",
+			lb.AnnotationAlgorithm, lb.AlgorithmRandom).
+		About(problem.Object, "maglev-pages").
+		Degrading()}
 }
 
 // DeleteTo stops translating new connections to all frontends of a port.

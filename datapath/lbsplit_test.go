@@ -229,7 +229,7 @@ func TestMaglevTablesAreSharedAndBounded(t *testing.T) {
 	}
 
 	must(t, frontends.Update(t.Context(), hashed(3, 2)))
-	if got := frontends.MaglevShortage(); len(got) != 1 || !strings.Contains(got[0], "so 1 more Service port") {
+	if got := frontends.MaglevShortage().Messages(); len(got) != 1 || !strings.Contains(got[0], "so 1 more Service port") {
 		t.Errorf("a second table: %q", got)
 	}
 	if frontends.LacksMaglev(testPort(1)) || !frontends.LacksMaglev(testPort(2)) {

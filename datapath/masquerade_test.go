@@ -213,7 +213,7 @@ func TestMasqueradeNeedsFreePorts(t *testing.T) {
 	w.ns.do(t, func() { sysctl(t, "net/ipv4/ip_local_port_range", "1024 60999") })
 	w.restart(&datapath.Masquerade{})
 	w.connect(t, w.pod, "tcp", false)
-	if problems := strings.Join(w.dp.Problems(), "\n"); !strings.Contains(problems, "ip_local_port_range") {
+	if problems := strings.Join(w.dp.Problems().Messages(), "\n"); !strings.Contains(problems, "ip_local_port_range") {
 		t.Errorf("the problems are %q, want the sysctl named", problems)
 	}
 }

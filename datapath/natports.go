@@ -7,6 +7,8 @@ import (
 	"os"
 	"slices"
 	"sync/atomic"
+
+	"causeway/internal/problem"
 )
 
 // portRange is the range of source ports, on the node's pod network address,
@@ -98,11 +100,12 @@ func (p *natPorts) follow() error {
 const fewNATPorts = 4096
 
 // portProblems describes the port ranges that are too small for their use.
-func (d *Datapath) portProblems() (problems []string) {
+func (d *Datapath) portProblems() (problems problem.List) {
 	free := *d.ports.current.Load()
 	if d.masqueradeIPs != nil && masqueradePorts(free).count == 0 {
-		problems = append(problems, fmt.Sprintf("%sit needs the ports below the sysctl net.ipv4.ip_local_port_range, "+
-			"which must start at %d or higher", masqueradeIsOff, firstUserPort+minNATPorts))
+		problems = append(problems, problem.New(problem.Datapath,
+			"%sit needs the ports below the sysctl net.ipv4.ip_local_port_range, which must start at %d "+
+				"or higher", masqueradeIsOff, firstUserPort+minNATPorts))
 	}
 	// The flag itself stays set after the last external frontend.
 	if free.count < fewNATPorts && slices.Contains(d.balancer.neededFlags(), &d.outsideUsed) {
@@ -110,9 +113,11 @@ func (d *Datapath) portProblems() (problems []string) {
 		if free.overlap {
 			shared = ", which the host's sockets use too"
 		}
-		problems = append(problems, fmt.Sprintf("node ports and load balancer IPs have only %d source ports for each "+
-			"backend on another node%s: let the sysctl net.ipv4.ip_local_port_range start at %d or higher",
-			free.count, shared, firstUserPort+fewNATPorts))
+		problems = append(problems, problem.New(problem.Datapath,
+			"node ports and load balancer IPs have only %d source ports for each backend on another "+
+				"node%s", free.count, shared).
+			Fix("let the sysctl net.ipv4.ip_local_port_range start at %d or higher",
+				firstUserPort+fewNATPorts))
 	}
 	return problems
 }

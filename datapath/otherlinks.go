@@ -1,12 +1,13 @@
 package datapath
 
 import (
-	"fmt"
 	"slices"
 	"strings"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
+
+	"causeway/internal/problem"
 )
 
 // reachesStack reports whether other machines or containers exchange packets with the host's
@@ -44,7 +45,7 @@ func hasHiddenPaths(links []nodeLink) bool {
 //
 // They are attached under the names of bpf/outside.c, so that any version replaces or removes them.
 func (d *Datapath) programsForOthers(links []nodeLink, served []int) (
-	programs map[int]programPair, problems []string, err error,
+	programs map[int]programPair, problems problem.List, err error,
 ) {
 	programs = map[int]programPair{}
 	if d.otherLinks.FromLink == nil {
@@ -76,8 +77,12 @@ func (d *Datapath) programsForOthers(links []nodeLink, served []int) (
 			programs[a.Index] = plain
 		case !reachesStack(l, links):
 		case !known && hasPolicy && hasAddress:
-			problems = append(problems, fmt.Sprintf("the host firewall does not cover interface %s, whose type %s "+
-				"Causeway cannot read: filter it with nftables", a.Name, a.EncapType))
+			problems = append(problems, problem.New(problem.Datapath,
+				"the host firewall does not cover interface %s, whose type %s Causeway cannot read",
+				a.Name, a.EncapType).
+				Fix("filter it with nftables").
+				About(problem.Object, a.Name).
+				Degrading())
 		case known && header == noHeader: // The default route may lead there, so it is always guarded.
 			programs[a.Index] = programPair{d.otherLinks.ToLinkL3, d.otherLinks.FromLinkL3}
 		case known && (hasPolicy || d.guardedHost):

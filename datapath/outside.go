@@ -120,7 +120,7 @@ func (d *Datapath) ServeLinks() ([]netip.Addr, error) {
 	for _, index := range l3 {
 		others[index] = programPair{d.outsideL3.ToOutsideL3, d.outsideL3.FromOutsideL3}
 	}
-	d.l3Problems.Store(new(append(problems, uncovered...)))
+	d.l3Problems.Set(append(problems, uncovered...)...)
 
 	attached, attachErr := d.serving.attachOnly(serve, others)
 	return addresses, errors.Join(err, guardErr, othersErr, attachErr, d.interceptor.attach(links),

@@ -779,7 +779,7 @@ func TestPortsForOutsideRunOut(t *testing.T) {
 	if u := n.tableUsage("nat-ports"); u.Used <= len(ports) || u.Capacity != 1135 || u.Lost == 0 || u.Heaviest != client.addr {
 		t.Errorf("the usage is %+v, want %d of 1135 ports at %s, and rejections", u, len(ports)+1, client.addr)
 	}
-	if problems := strings.Join(n.dp.Problems(), "\n"); !strings.Contains(problems, "only 1135 source ports") {
+	if problems := strings.Join(n.dp.Problems().Messages(), "\n"); !strings.Contains(problems, "only 1135 source ports") {
 		t.Errorf("the problems are %q, want the small range named", problems)
 	}
 	m.nodes[1].addPod(301).client().askMany(t, "tcp", n.nodePort(), 20)

@@ -1,16 +1,17 @@
 package datapath
 
 import (
-	"fmt"
 	"slices"
 	"strings"
+
+	"causeway/internal/problem"
 )
 
 // l3Links returns the indexes of the links that bpf/outside_l3.c serves: the named ones, and the
 // underlay if it has no link-layer header. It also returns a problem for each named link that is
 // neither among them nor served anyway. A name that no link has is no problem, because nodes
 // share their configuration.
-func l3Links(links []nodeLink, names []string, underlay int) (indexes []int, problems []string) {
+func l3Links(links []nodeLink, names []string, underlay int) (indexes []int, problems problem.List) {
 	for _, l := range links {
 		a := l.Attrs()
 		if a.Index != underlay && !slices.Contains(names, a.Name) {
@@ -30,17 +31,15 @@ func l3Links(links []nodeLink, names []string, underlay int) (indexes []int, pro
 			indexes = append(indexes, a.Index)
 			continue
 		}
-		problems = append(problems, fmt.Sprintf(
-			"interface %s serves no node ports, because %s: remove it from loadBalancer.l3Interfaces", a.Name, why))
+		problems = append(problems, problem.New(problem.Datapath,
+			"interface %s serves no node ports, because %s", a.Name, why).
+			Fix("remove it from loadBalancer.l3Interfaces").
+			About(problem.Object, a.Name).
+			Degrading())
 	}
 	return indexes, problems
 }
 
 // UnservedL3Interfaces describes the interfaces of Config.L3Interfaces that cannot be served, and
 // those that the node's policy cannot cover.
-func (d *Datapath) UnservedL3Interfaces() []string {
-	if problems := d.l3Problems.Load(); problems != nil {
-		return *problems
-	}
-	return nil
-}
+func (d *Datapath) UnservedL3Interfaces() problem.List { return d.l3Problems.Problems() }

@@ -13,6 +13,7 @@ import (
 
 	"causeway/agent"
 	"causeway/identity"
+	"causeway/internal/problem"
 	"causeway/observe/api"
 	"causeway/testbed/internal/host"
 	"causeway/testbed/internal/plan"
@@ -241,9 +242,9 @@ var lostData = regexp.MustCompile(`lost \d+ (entries|gateway rows)|has no gatewa
 // needsUser reports whether all problems are about the configuration, or its loss.
 func needsUser(st *api.Status) bool {
 	for _, p := range st.ProblemDetails {
-		lost := (p.ID == api.ProblemEtcd || p.ID == api.ProblemGateway) && lostData.MatchString(p.Message)
-		mixed := p.ID == api.ProblemEncryption && strings.Contains(p.Message, "both nodes need encryption mode all")
-		if !p.Degraded && !lost && !mixed && p.ID != api.ProblemWithheld && p.ID != api.ProblemBoundary {
+		lost := (p.ID == problem.Etcd || p.ID == problem.Gateway) && lostData.MatchString(p.Message)
+		mixed := p.ID == problem.Encryption && strings.Contains(p.Message, "both nodes need encryption mode all")
+		if !p.Degraded && !lost && !mixed && p.ID != problem.Withheld && p.ID != problem.Boundary {
 			return false
 		}
 	}

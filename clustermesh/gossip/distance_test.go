@@ -42,7 +42,7 @@ func (m *mesh) staysHealthy(d time.Duration) {
 	for start := time.Now(); time.Since(start) < d; time.Sleep(250 * time.Millisecond) {
 		for name, n := range m.nodes {
 			o := n.Overview()
-			problems := o.Problems
+			problems := o.Problems.Messages()
 			for _, t := range o.Transitions {
 				if t.To != string(identity.Reachable) && t.At.After(start) {
 					problems = append(problems, fmt.Sprintf("%+v", t))

@@ -146,7 +146,7 @@ func TestLostLinkIsNotDeadNodes(t *testing.T) {
 		if r := east.reachOf("north"); r.LinkDown || r.Quarantined {
 			t.Errorf("north responds, but is %+v", r)
 		}
-		if problems := east.Overview().Problems; !slices.ContainsFunc(problems, func(p string) bool {
+		if problems := east.Overview().Problems.Messages(); !slices.ContainsFunc(problems, func(p string) bool {
 			return strings.Contains(p, "transit link to it is down")
 		}) {
 			t.Errorf("the problems do not name the link: %q", problems)

@@ -1,13 +1,13 @@
 package gossip
 
 import (
-	"fmt"
 	"maps"
 	"slices"
 	"strings"
 	"time"
 
 	"causeway/identity"
+	"causeway/internal/problem"
 )
 
 // Overview is a snapshot of the gossip state.
@@ -31,18 +31,7 @@ type Overview struct {
 	Keys []KeyView
 	// Unreachable has the reports of this cluster's other live nodes.
 	Unreachable map[identity.NodeName][]UnreachableNodes
-	// Problems describes current problems, one sentence each.
-	Problems []string
-	// Subjects has the node or cluster that a problem reports as failed, by the problem's text.
-	Subjects map[string]Subject
-}
-
-// Subject is a failed node or, without a Node, a failed cluster.
-type Subject struct {
-	Cluster, Node string
-	// AgentsOnly means that its datapath still responds.
-	AgentsOnly bool
-	Since      time.Time
+	Problems    problem.List
 }
 
 // PoolView is a pool that this node is in.
@@ -98,7 +87,7 @@ func (g *Gossip) Overview() Overview {
 	}
 	for _, err := range []error{g.keys.err, g.speaker.err} {
 		if err != nil {
-			o.Problems = append(o.Problems, "gossip: "+err.Error())
+			o.Problems = append(o.Problems, problem.New(problem.Gossip, "gossip: %v", err))
 		}
 	}
 	rows, reaches := g.reporter.snapshot()
@@ -124,9 +113,11 @@ func (g *Gossip) Overview() Overview {
 		// This node's own blocked members were reported above.
 		others := slices.DeleteFunc(slices.Clone(o.Blocked[cluster]), func(n string) bool { return n == g.Self.Node })
 		if len(others) > 0 {
-			o.Problems = append(o.Problems, fmt.Sprintf(
-				"gossip with cluster %s works only over TCP, according to %s: allow UDP port %d in both directions",
-				cluster, strings.Join(others, ", "), g.MeshPort))
+			o.Problems = append(o.Problems, problem.New(problem.Gossip,
+				"gossip with cluster %s works only over TCP, according to %s",
+				cluster, strings.Join(others, ", ")).
+				Fix("allow UDP port %d in both directions", g.MeshPort).
+				About(problem.Cluster, cluster))
 		}
 	}
 	o.Keys = g.keys.views()
@@ -134,11 +125,11 @@ func (g *Gossip) Overview() Overview {
 	return o
 }
 
-func (p *pool) view(now time.Time) (PoolView, []string) {
+func (p *pool) view(now time.Time) (PoolView, problem.List) {
 	v := PoolView{Name: p.name, Label: p.label, Profile: p.profile, Health: p.list.GetHealthScore()}
 	members := p.snapshot()
 	blocked := p.udpBlocked(now)
-	var problems []string
+	var problems problem.List
 	for _, name := range slices.SortedFunc(maps.Keys(members), compareNames) {
 		m := members[name]
 		is := slices.Contains(blocked, name)
@@ -146,8 +137,9 @@ func (p *pool) view(now time.Time) (PoolView, []string) {
 			Node: name, Address: m.address, RTT: m.rtt, LastAck: m.lastAck, UDPBlocked: is,
 		})
 		if is {
-			problems = append(problems, fmt.Sprintf("gossip with %s works only over TCP: allow UDP to and from %s",
-				name, m.address))
+			problems = append(problems, problem.New(problem.Gossip, "gossip with %s works only over TCP", name).
+				Fix("allow UDP to and from %s", m.address).
+				About(problem.Node, name))
 		}
 	}
 	return v, problems
@@ -189,29 +181,31 @@ func (g *Gossip) rtt(name identity.NodeName, members map[identity.NodeName]membe
 
 // addLivenessProblems describes the unhealthy nodes and clusters.
 func (o *Overview) addLivenessProblems(rows []identity.Liveness, reaches []identity.Reach, refuted map[string]int) {
-	o.Subjects = map[string]Subject{}
-	add := func(problem string, subject Subject) {
-		o.Problems = append(o.Problems, problem)
-		o.Subjects[problem] = subject
-	}
-
 	for _, r := range reaches {
-		subject := Subject{Cluster: r.Cluster, AgentsOnly: r.State == identity.ReachControlPlaneDown, Since: r.Since}
+		var p problem.Problem
 		switch r.State {
 		case identity.Unreachable:
-			add(clusterProblem(r, refuted[r.Cluster]), subject)
+			p = clusterProblem(r, refuted[r.Cluster]).WithCode(problem.CodeClusterDown)
 		case identity.ReachControlPlaneDown:
-			add(fmt.Sprintf("cluster %s: %s, so its backends stay in service", r.Cluster, r.Reason), subject)
+			p = problem.New(problem.Gossip, "cluster %s: %s, so its backends stay in service", r.Cluster, r.Reason).
+				WithCode(problem.CodeAgentDown)
+		default:
+			continue
 		}
+		o.Problems = append(o.Problems, p.Reaching(r.Cluster).About(problem.Cluster, r.Cluster).Began(r.Since))
 	}
 
 	for _, row := range rows {
-		subject := Subject{Cluster: row.Cluster, Node: row.Node, AgentsOnly: row.State == identity.NodeAgentDown, Since: row.Since}
+		var p problem.Problem
 		switch row.State {
 		case identity.NodeSuspect, identity.NodeDead:
-			add(nodeProblem(row), subject)
+			p = nodeProblem(row).WithCode(problem.CodeNodeDown)
 		case identity.NodeAgentDown:
-			add(fmt.Sprintf("node %s: agent-down, %s, so its backends stay in service", row.NodeName(), row.Reason), subject)
+			p = problem.New(problem.Gossip, "node %s: agent-down, %s, so its backends stay in service", row.NodeName(), row.Reason).
+				WithCode(problem.CodeAgentDown)
+		default:
+			continue
 		}
+		o.Problems = append(o.Problems, p.Reaching(row.Cluster).About(problem.Node, row.NodeName()).Began(row.Since))
 	}
 }

@@ -1,12 +1,12 @@
 package gossip
 
 import (
-	"fmt"
 	"maps"
 	"slices"
 	"strings"
 
 	"causeway/identity"
+	"causeway/internal/problem"
 )
 
 // applyOwnView adds the findings of this node's own probes to the rows. It returns
@@ -38,7 +38,7 @@ func (g *Gossip) applyOwnView(rows []identity.Liveness, reaches []identity.Reach
 
 // clusterProblem describes an unreachable cluster, of which this node itself
 // reaches the given number of nodes.
-func clusterProblem(r identity.Reach, reached int) string {
+func clusterProblem(r identity.Reach, reached int) problem.Problem {
 	var speakers []string
 	for _, name := range slices.Sorted(maps.Keys(r.Votes)) {
 		if !r.Votes[name] {
@@ -50,17 +50,22 @@ func clusterProblem(r identity.Reach, reached int) string {
 		reason += " (" + strings.Join(speakers, ", ") + ")"
 	}
 	if reached > 0 {
-		return fmt.Sprintf("cluster %s is partly unreachable: %s; "+
-			"this node keeps using the backends that it still reaches there", r.Cluster, reason)
+		return problem.New(problem.Gossip,
+			"cluster %s is partly unreachable: %s; this node keeps using the backends that it still "+
+				"reaches there", r.Cluster, reason)
 	}
-	return fmt.Sprintf("cluster %s is unreachable: %s; its backends get no new connections", r.Cluster, reason)
+	return problem.New(problem.Gossip,
+		"cluster %s is unreachable: %s; its backends get no new connections", r.Cluster, reason)
 }
 
 // nodeProblem describes a suspect or dead node.
-func nodeProblem(row identity.Liveness) string {
+func nodeProblem(row identity.Liveness) problem.Problem {
 	if row.Probe == identity.ProbeReachable && !row.Quarantined {
-		return fmt.Sprintf("node %s is reported %s: %s; this node still reaches it, and keeps using its backends",
+		return problem.New(problem.Gossip,
+			"node %s is reported %s: %s; this node still reaches it, and keeps using its backends",
 			row.NodeName(), row.State, row.Reason)
 	}
-	return fmt.Sprintf("node %s is %s: %s; its backends get no new connections", row.NodeName(), row.State, row.Reason)
+	return problem.New(problem.Gossip,
+		"node %s is %s: %s; its backends get no new connections",
+		row.NodeName(), row.State, row.Reason)
 }

@@ -77,7 +77,7 @@ func (n *node) remnants(cluster string) (left []string) {
 			left = append(left, "reach")
 		}
 	}
-	for _, p := range o.Problems {
+	for _, p := range o.Problems.Messages() {
 		if strings.Contains(p, cluster) {
 			left = append(left, p)
 		}
@@ -358,7 +358,7 @@ func TestBlockedPeer(t *testing.T) {
 			m.eventually("blocked", func() string {
 				for name, n := range m.nodes {
 					o := n.Overview()
-					reported := slices.ContainsFunc(o.Problems, func(p string) bool {
+					reported := slices.ContainsFunc(o.Problems.Messages(), func(p string) bool {
 						return strings.Contains(p, "works only over TCP")
 					})
 					if n.row.Cluster == "east" && (len(o.Blocked["west"]) != want || reported != (want > 0)) {

@@ -113,7 +113,7 @@ func TestOwnViewOverridesTheEffectOnBackends(t *testing.T) {
 		refuted := g.applyOwnView(rows, reaches)
 		var o Overview
 		o.addLivenessProblems(rows, reaches, refuted)
-		return strings.Join(o.Problems, "\n"), reaches[0]
+		return strings.Join(o.Problems.Messages(), "\n"), reaches[0]
 	}
 	if got, reach := problems(); strings.Count(got, "get no new connections") != 2 || !reach.Quarantined {
 		t.Errorf("without own findings: %s\n%+v", got, reach)

@@ -38,7 +38,7 @@ func (r *Reconciler[T]) flush(ctx context.Context, changes statedb.ChangeIterato
 
 	r.recordFailedDeletes()
 	if problems := r.Problems(); len(problems) > 0 {
-		return errors.New(problems[0])
+		return errors.New(problems[0].Message())
 	}
 	return nil
 }

@@ -5,20 +5,13 @@ import (
 	"sync"
 )
 
-// Group collects prune and problem callbacks from an agent's reconcilers and
+// Group collects prune and overflow callbacks from an agent's reconcilers and
 // other components. The zero value is ready to use. It is safe for concurrent
 // use, because peer watches are already running while reconcilers start.
 type Group struct {
 	mu        sync.Mutex
 	prunes    []func()
-	problems  []source
 	overflows []func() map[string]int
-}
-
-// source is a function that reports problems, and their ID.
-type source struct {
-	id     string
-	report func() []string
 }
 
 // OnPrune registers prune to be called whenever stale entries may be removed.
@@ -57,40 +50,4 @@ func (g *Group) Overflow() map[string]int {
 		}
 	}
 	return all
-}
-
-// Ask is AskAs without an ID.
-func (g *Group) Ask(problems ...func() []string) { g.AskAs("", problems...) }
-
-// AskAs registers functions that report problems with the given ID, which is one
-// of the agent API's Problem constants.
-func (g *Group) AskAs(id string, problems ...func() []string) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	for _, report := range problems {
-		g.problems = append(g.problems, source{id, report})
-	}
-}
-
-// Problems returns the problems from all registered functions, in registration
-// order.
-func (g *Group) Problems() (all []string) {
-	for _, message := range g.ProblemsByID {
-		all = append(all, message)
-	}
-	return all
-}
-
-// ProblemsByID yields the same problems as Problems, each with its ID.
-func (g *Group) ProblemsByID(yield func(id, message string) bool) {
-	g.mu.Lock()
-	sources := slices.Clone(g.problems)
-	g.mu.Unlock()
-	for _, s := range sources {
-		for _, message := range s.report() {
-			if !yield(s.id, message) {
-				return
-			}
-		}
-	}
 }

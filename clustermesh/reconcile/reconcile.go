@@ -20,6 +20,7 @@ import (
 
 	"causeway/clustermesh/table"
 	"causeway/identity"
+	"causeway/internal/problem"
 )
 
 // Bounds of the retry backoff for failed rows. The delay doubles each time.
@@ -82,10 +83,10 @@ type Reconciler[T any] struct {
 	retried  time.Time
 	overflow overflow
 
+	// deleteFailure and pruneFailure leave entries in the target that no row shows.
+	deleteFailure, pruneFailure problem.Failure
+
 	mu sync.Mutex
-	// deleteProblem and pruneProblem describe failed deletions and prunes, which leave
-	// entries in the target that no row shows.
-	deleteProblem, pruneProblem string
 	// overflowing counts the rows in overflow, by map name.
 	overflowing map[string]int
 }
@@ -292,21 +293,20 @@ func (r *Reconciler[T]) recordFailedDeletes() {
 			first = key
 		}
 	}
-	text := ""
+	var failure error
 	if count > 0 {
-		text = fmt.Sprintf("%d deleted %s could not be removed yet, including %s", count, r.name, first)
+		failure = fmt.Errorf("%d deleted %s could not be removed yet, including %s", count, r.name, first)
 	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.deleteProblem = text
+	r.deleteFailure.Set(failure)
 }
 
 // Problems describes failures to remove target entries that no longer have a
 // row.
-func (r *Reconciler[T]) Problems() []string {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return slices.DeleteFunc([]string{r.deleteProblem, r.pruneProblem}, func(s string) bool { return s == "" })
+func (r *Reconciler[T]) Problems() problem.List {
+	describe := func(err error) problem.Problem {
+		return problem.New(problem.NotApplied, "%v", err).About(problem.Object, r.name)
+	}
+	return slices.Concat(r.deleteFailure.Report(describe), r.pruneFailure.Report(describe))
 }
 
 // untilRetry returns the time until the next retry. Retries are batched, at
@@ -395,13 +395,11 @@ func (r *Reconciler[T]) runPrune(ctx context.Context) {
 	if r.NeedsPrune == nil || r.NeedsPrune(synced) {
 		err = r.target.Prune(ctx, desired, synced)
 	}
-	text := ""
+	var failure error
 	if err != nil {
 		r.log.Warn("failed to remove stale entries; will retry", "error", err)
-		text = fmt.Sprintf("stale %s remain: %v", r.name, err)
+		failure = fmt.Errorf("stale %s remain: %v", r.name, err)
 		time.AfterFunc(LongestRetry, r.Prune)
 	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.pruneProblem = text
+	r.pruneFailure.Set(failure)
 }

@@ -18,14 +18,13 @@ import (
 	"strings"
 	"time"
 
+	"golang.org/x/term"
+
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/daemoncmd"
 	_ "causeway/cmd/clustermesh/internal/heap" // defers GC during startup
 	"causeway/cmd/clustermesh/internal/inspectcmd"
-	"causeway/internal/helmvalues"
 	"causeway/k8s"
-
-	"golang.org/x/term"
 )
 
 func main() {
@@ -72,9 +71,6 @@ func run(ctx context.Context, e *cli.Env, args []string) int {
 		text := cli.CleanError(cli.HideTokens(err.Error()))
 		if code == cli.ExitInterrupted {
 			text = strings.ReplaceAll(text, context.Canceled.Error(), "interrupted")
-		}
-		if helmvalues.Managed() { // An agent's fatal error appears in its pod's status.
-			text = helmvalues.Advice(text)
 		}
 		fmt.Fprintln(e.Err, "error:", text)
 	}

@@ -126,7 +126,7 @@ func TestInterruptedWhileStatusWaits(t *testing.T) {
 func TestStatusListsAPeersProblemOnce(t *testing.T) {
 	const problem = `"peer far is not connected: nothing answers at UDP 4789 of far/node1"`
 	a := clitest.NewFakeAgent(t, map[string]string{"GET /v1/status": `{"problems":[` + problem + `],` +
-		`"problemDetails":[{"id":"peer-disconnected","message":` + problem + `}],"peers":` + peersResponse + "}"})
+		`"problemDetails":[{"id":"peer-disconnected","cluster":"far","message":` + problem + `}],"peers":` + peersResponse + "}"})
 	got := runCLI(t, nil, "status", "--socket", a.Socket)
 	if strings.Count(got.out, "nothing answers") != 1 || !strings.Contains(got.out, "far/node1 [peer-disconnected]") {
 		t.Errorf("got\n%s", got.out)

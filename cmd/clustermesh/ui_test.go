@@ -10,6 +10,7 @@ import (
 
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/clitest"
+	"causeway/internal/problem"
 	"causeway/observe/api"
 )
 
@@ -20,7 +21,7 @@ func TestUIServesUntilInterrupted(t *testing.T) {
 			return
 		}
 		status := api.Status{Cluster: "east", Node: "node1"}
-		status.AddProblems(api.ProblemEtcd, "etcd is full")
+		status.AddProblems(api.Problem{ID: problem.Etcd, Message: "etcd is full"})
 		api.Answer(w, status, nil)
 	}))
 	ctx, interrupt := context.WithCancel(t.Context())

@@ -8,6 +8,8 @@ import (
 	"sync"
 
 	"github.com/vishvananda/netlink"
+
+	"causeway/internal/problem"
 )
 
 // Repair undoes an external change, now or later. See tunnel.Repairs.Do.
@@ -25,8 +27,8 @@ type Keeper struct {
 	// tell an external change from a new interface or size.
 	applied map[int]limits
 	// clean means that the mode is Off and no limit is left to lower.
-	clean bool
-	err   error // of the last pass
+	clean   bool
+	failure problem.Failure // of the last pass
 }
 
 // New returns a Keeper that has not changed anything yet.
@@ -43,14 +45,12 @@ func (k *Keeper) State() State {
 
 // Problems reports that the last call of Keep left an interface with other limits
 // than State implies.
-func (k *Keeper) Problems() []string {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if k.err == nil {
-		return nil
-	}
-	first, _, _ := strings.Cut(k.err.Error(), "\n")
-	return []string{"cannot apply the BIG TCP setting: " + first + "; recreate the pod if this persists"}
+func (k *Keeper) Problems() problem.List {
+	return k.failure.Report(func(err error) problem.Problem {
+		first, _, _ := strings.Cut(err.Error(), "\n")
+		return problem.New(problem.Datapath, "cannot apply the BIG TCP setting: %s", first).
+			Advise("recreate the pod if this persists")
+	})
 }
 
 // Idle reports whether Keep has nothing more to do.
@@ -90,7 +90,10 @@ func (k *Keeper) Keep(pods []Pod, encrypted string, repair Repair) error {
 	if state.Size == 0 {
 		err = errors.Join(err, p.setNode(legacySize))
 	}
-	k.state, k.applied, k.err, k.clean = state, p.applied, err, k.cfg.Mode == Off && err == nil
+	k.state = state
+	k.applied = p.applied
+	k.clean = k.cfg.Mode == Off && err == nil
+	k.failure.Set(err)
 	return err
 }
 

@@ -161,7 +161,8 @@ func (k *Keeper) pass(ctx context.Context) (busy bool, err error) {
 		busy = step.Action != plan.None || len(changes) > 0 || joining(w)
 	}
 	if authority != "" {
-		report.Problems = append(report.Problems, authority)
+		report.Problems = []string{authority}
+		report.LacksCA = true
 	}
 	if k.lastErr != nil && time.Since(k.failing) >= stuckAfter {
 		report.Problems = append(report.Problems, "the controller cannot change etcd: "+k.lastErr.Error())

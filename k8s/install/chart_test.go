@@ -18,8 +18,8 @@ import (
 	"helm.sh/helm/v3/pkg/engine"
 	"sigs.k8s.io/yaml"
 
+	"causeway/internal/problem"
 	"causeway/k8s/install/internal/kube"
-	"causeway/observe/api"
 )
 
 // TestChartIsCurrent compares the committed chart with a generated one.
@@ -195,7 +195,7 @@ func TestChartIsTheInstallation(t *testing.T) {
 		},
 		"no SVID volume":           func(o *Options) { o.WorkloadIdentity = WorkloadIdentity{Enabled: true, CSIDriver: "none"} },
 		"node credentials":         func(o *Options) { o.NodeCredentials = true },
-		"acknowledged limitations": func(o *Options) { o.Acknowledge = api.Limitations() },
+		"acknowledged limitations": func(o *Options) { o.Acknowledge = problem.Limitations() },
 		"load balancer":            func(o *Options) { o.LoadBalancer = LoadBalancer{"maglev", true, []string{"wg0"}} },
 		"ports":                    withPorts,
 		"pod settings":             withPodSettings,

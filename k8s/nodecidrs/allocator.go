@@ -104,7 +104,7 @@ func (a Allocator) pass(ctx context.Context) (time.Duration, error) {
 }
 
 // report records problems as Events, and in the ConfigMap for the agents' status.
-func (a Allocator) report(ctx context.Context, state *corev1.ConfigMap, problems []problem) error {
+func (a Allocator) report(ctx context.Context, state *corev1.ConfigMap, problems []obstacle) error {
 	var lines []string
 	for _, p := range problems[:min(len(problems), maxProblems)] {
 		lines = append(lines, strings.ReplaceAll(p.message, "\n", " "))

@@ -13,6 +13,8 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/rest"
 
+	"causeway/internal/helmvalues"
+	"causeway/internal/problem"
 	"causeway/k8s"
 )
 
@@ -44,17 +46,20 @@ func (c *Client) configMap(r *rest.Request) *rest.Request {
 }
 
 // Problems returns the allocator's last report.
-func (c *Client) Problems(ctx context.Context) ([]string, error) {
+func (c *Client) Problems(ctx context.Context) (problem.List, error) {
 	body, err := c.configMap(c.core.Get()).
 		SetHeader("Accept", "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1,application/json").DoRaw(ctx)
 	var state metav1.PartialObjectMetadata
 	if apierrors.IsNotFound(err) {
-		return []string{fmt.Sprintf("new nodes get no pod CIDR, because the ConfigMap %s/%s is missing: "+
-			"run clustermesh upgrade", c.namespace, Name)}, nil
+		return problem.List{problem.New(problem.NodeCIDR,
+			"new nodes get no pod CIDR, because the ConfigMap %s/%s is missing", c.namespace, Name).
+			Fix("").WithUpgrade(helmvalues.Reapply(), "")}, nil
 	} else if err == nil {
 		err = json.Unmarshal(body, &state)
 	}
-	return strings.FieldsFunc(state.Annotations[problemsKey], func(r rune) bool { return r == '\n' }), err
+
+	lines := strings.FieldsFunc(state.Annotations[problemsKey], func(r rune) bool { return r == '\n' })
+	return problem.Reported(problem.NodeCIDR, lines...), err
 }
 
 func (c *Client) state(ctx context.Context) (*corev1.ConfigMap, error) {
@@ -94,7 +99,7 @@ func (c *Client) assign(ctx context.Context, n Node) error {
 }
 
 // warn names an Event after its content, so the API server discards repetitions.
-func (c *Client) warn(ctx context.Context, p problem) error {
+func (c *Client) warn(ctx context.Context, p obstacle) error {
 	now := metav1.Now()
 	hash := sha256.Sum256([]byte(string(p.node.uid) + p.message))
 	err := c.core.Post().Namespace(metav1.NamespaceDefault).Resource("events").Body(&corev1.Event{

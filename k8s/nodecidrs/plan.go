@@ -35,7 +35,7 @@ type claim struct {
 	Released time.Time `json:"released,omitzero"`
 }
 
-type problem struct {
+type obstacle struct {
 	node            Node
 	reason, message string
 }
@@ -45,7 +45,7 @@ type plan struct {
 	claims []claim
 	// assign has the nodes to patch once the claims are stored, with their new CIDRs.
 	assign   []Node
-	problems []problem
+	problems []obstacle
 	// early is set if a node is within its headStart.
 	early bool
 }
@@ -104,8 +104,8 @@ func (p Pools) plan(claims []claim, nodes []Node, now time.Time) plan {
 	return out
 }
 
-func unassigned(n Node, reason string, why error) problem {
-	return problem{n, reason, fmt.Sprintf("node %s has no pod CIDR, so its pods cannot start: %v", n.Name, why)}
+func unassigned(n Node, reason string, why error) obstacle {
+	return obstacle{n, reason, fmt.Sprintf("node %s has no pod CIDR, so its pods cannot start: %v", n.Name, why)}
 }
 
 // updateClaims makes the claims follow the nodes. It also returns the CIDRs that
@@ -165,7 +165,7 @@ func (out *plan) claim(p Pools, node string, now time.Time) ([]netip.Prefix, err
 }
 
 // invalid finds CIDRs that were set by others, and that no agent can use.
-func (p Pools) invalid(nodes []Node) (problems []problem) {
+func (p Pools) invalid(nodes []Node) (problems []obstacle) {
 	type owned struct {
 		cidr netip.Prefix
 		node Node
@@ -191,7 +191,7 @@ func (p Pools) invalid(nodes []Node) (problems []problem) {
 			last = o
 			continue
 		}
-		problems = append(problems, problem{o.node, reasonInvalid, fmt.Sprintf(
+		problems = append(problems, obstacle{o.node, reasonInvalid, fmt.Sprintf(
 			"the pod CIDR %s of node %s %s, and cannot be changed: replace the node", o.cidr, o.node.Name, what)})
 	}
 	return problems

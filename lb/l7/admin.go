@@ -98,8 +98,8 @@ func (a *adminAPI) status() state.ProxyStatus {
 	if problem != "" {
 		s.Problems = append(s.Problems, problem)
 	}
-	s.Problems = slices.Concat(s.Problems, a.filters.Problems(), a.table.Problems())
-	s.Failovers = a.table.Failovers()
+	s.Problems = slices.Concat(s.Problems, a.filters.Problems().Messages(), a.table.Problems().Messages())
+	s.Failovers = a.table.Failovers().Messages()
 	return s
 }
 

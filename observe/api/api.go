@@ -256,6 +256,8 @@ type Store struct {
 	Space float64 `json:"space,omitempty"`
 	// Degraded names the unavailable members, if any, and the fix.
 	Degraded string `json:"degraded,omitempty"`
+	// Outage says why it is not connected, and what the node uses in its place.
+	Outage string `json:"outage,omitempty"`
 	// Findings lists issues that need action even though etcd is working, one
 	// sentence each.
 	Findings []string `json:"findings,omitempty"`
@@ -278,7 +280,7 @@ type Status struct {
 	Degraded []string `json:"degraded,omitempty"`
 	// ProblemDetails repeats Problems and then Degraded, each with a stable ID.
 	ProblemDetails []Problem `json:"problemDetails,omitempty"`
-	// Acknowledged has the [Limitations] that apply, but that an administrator has accepted.
+	// Acknowledged has the [problem.Limitations] that apply, but that an administrator has accepted.
 	Acknowledged []Problem `json:"acknowledged,omitempty"`
 	// Services describes the global Services that are down for this node's clients, and then
 	// those that have failed over. They do not affect OK. MoreServices counts those left out.

@@ -1,26 +1,19 @@
 package api
 
-import "causeway/lb"
+import (
+	"causeway/internal/problem"
+	"causeway/lb"
+)
 
 // Codes identify the messages that programs act on. Unlike a message, a code stays the
-// same across releases.
+// same across releases. Those of a [Problem] are in package problem.
 const (
-	// CodeForwardDropIPv4 and CodeForwardDropIPv6 mark a [Problem]: the FORWARD policy
-	// of the node's iptables-legacy has dropped packets.
-	CodeForwardDropIPv4 = "forward-drop-ipv4"
-	CodeForwardDropIPv6 = "forward-drop-ipv6"
-
-	// CodeOwnCluster marks a [ProblemPathMTU] that is about the paths within the cluster.
-	CodeOwnCluster = "own-cluster"
-
-	// CodeClusterDown, CodeNodeDown and CodeAgentDown mark a [Problem] of gossip: a cluster
-	// or a node does not respond, or only its agents do not.
-	CodeClusterDown = "cluster-down"
-	CodeNodeDown    = "node-down"
-	CodeAgentDown   = "agent-down"
-
 	// CodeNoReply marks a [Path] on which no probed node responds.
 	CodeNoReply = "no-reply"
+
+	// CodeEtcdUnreadable marks the control [Plane] of a peer whose etcd this node cannot
+	// read, and the inbound [Path] of a peer that reports the same of this cluster's.
+	CodeEtcdUnreadable = "etcd-unreadable"
 
 	// CodeEmptyPool marks the gossip [Plane] of a peer that has no node in the mesh pool.
 	CodeEmptyPool = "empty-pool"
@@ -37,9 +30,9 @@ const (
 // packets of one IP family.
 func (p Problem) DropsForwarded(ipv6 bool) bool {
 	if ipv6 {
-		return p.Code == CodeForwardDropIPv6
+		return p.Code == problem.CodeForwardDropIPv6
 	}
-	return p.Code == CodeForwardDropIPv4
+	return p.Code == problem.CodeForwardDropIPv4
 }
 
 // Silent reports whether no probed node responds on the path.

@@ -28,11 +28,6 @@ type BundleDocument struct {
 	SPIFFE      json.RawMessage `json:"spiffe,omitempty"`
 }
 
-// RejectedBundle returns the start of the problem that reports a peer's bundle.
-func RejectedBundle(cluster string) string {
-	return "the trust bundle of cluster " + cluster + " is rejected: "
-}
-
 // TrustBundles returns the bundles that the node's pods get, this cluster's first.
 func (c *Client) TrustBundles(ctx context.Context) ([]BundleDocument, error) {
 	return get[[]BundleDocument](ctx, c, PathTrustBundles)

@@ -20,11 +20,15 @@ func (e Event) Subject() string {
 
 // Describe returns the event as one sentence that starts with its subject. The CLI, the
 // UI and Kubernetes Events all use it, so that they tell the same story.
-func (e Event) Describe() string {
+func (e Event) Describe() string { return e.DescribeWithAge("") }
+
+// DescribeWithAge is Describe with a phrase between what happened and why.
+func (e Event) DescribeWithAge(age string) string {
 	text := e.Subject() + " " + e.predicate()
 	if e.Lasted > 0 {
 		text += " after " + shortDuration(time.Duration(e.Lasted)*time.Second)
 	}
+	text += age
 
 	var reasons []string
 	for _, lost := range e.Lost {

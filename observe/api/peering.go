@@ -174,7 +174,7 @@ type Path struct {
 	// From is the node that measured it, CLUSTER/NODE.
 	From    string `json:"from,omitempty"`
 	Problem string `json:"problem,omitempty"`
-	// Code is [CodeNoReply] or empty.
+	// Code is [CodeNoReply], [CodeEtcdUnreadable] or empty.
 	Code string `json:"code,omitempty"`
 }
 

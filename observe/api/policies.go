@@ -34,6 +34,8 @@ type PolicyStatus struct {
 	// waiting will not resolve.
 	Waiting  []string `json:"waiting,omitempty"`
 	Problems []string `json:"problems,omitempty"`
+	// WaitingNodes repeats the entries of Waiting that name only a node, and no policy.
+	WaitingNodes []string `json:"waitingNodes,omitempty"`
 }
 
 // Policy is a local policy or one shared by a peer.

@@ -24,6 +24,8 @@ type GlobalService struct {
 	Clusters map[string]BackendCount `json:"clusters"`
 	// Problem is the most important problem and its fix, if there is one.
 	Problem string `json:"problem,omitempty"`
+	// FailedFrontend is set if Problem is the error with which that frontend was not applied.
+	FailedFrontend string `json:"failedFrontend,omitempty"`
 	// Import and Mismatch are those of the [Service].
 	Import   string    `json:"import,omitempty"`
 	Mismatch *Mismatch `json:"mismatch,omitempty"`

@@ -42,6 +42,8 @@ type WorkloadIdentity struct {
 	UnknownCallers uint64   `json:"unknownCallers"`
 	OverLimit      uint64   `json:"overLimit"`
 	Problems       []string `json:"problems,omitempty"`
+	// RejectedBundles repeats the problems with peers' trust bundles, by cluster.
+	RejectedBundles map[string]string `json:"rejectedBundles,omitempty"`
 }
 
 // TrustBundle holds the roots of one cluster's trust domain.

@@ -48,7 +48,7 @@ func Summarize(services []api.Service, detail string) *api.ServiceSummary {
 		}
 		summary.Global = append(summary.Global, api.GlobalService{
 			Name: s.Name.String(), Clusters: counts, Problem: Diagnose(s), Serving: ServedFrom(s),
-			Import: lb.ImportName(s.Declared), Mismatch: s.Mismatch,
+			Import: lb.ImportName(s.Declared), Mismatch: s.Mismatch, FailedFrontend: failedFrontend(s),
 		})
 	}
 	return summary
@@ -127,6 +127,15 @@ func Diagnose(s *api.Service) string {
 func BlamesSelector(s *api.Service) bool {
 	_, bySelector := diagnose(s)
 	return bySelector
+}
+
+// failedFrontend returns the frontend whose error [Diagnose] reports, or "".
+func failedFrontend(s *api.Service) string {
+	i := slices.IndexFunc(s.Frontends, func(f api.Frontend) bool { return f.Status.Error != "" })
+	if i < 0 || s.ImportProblem != "" || lb.PortsDiffer(s.Declared) != "" {
+		return ""
+	}
+	return netip.AddrPortFrom(s.Frontends[i].Address, s.Frontends[i].Port).String()
 }
 
 func diagnose(s *api.Service) (problem string, bySelector bool) {

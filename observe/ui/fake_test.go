@@ -18,6 +18,7 @@ import (
 
 	"causeway/identity"
 	"causeway/internal/l4"
+	"causeway/internal/problem"
 	"causeway/lb"
 	"causeway/observe/api"
 	"causeway/observe/flow"
@@ -82,9 +83,9 @@ func (m *fakeMesh) status(cluster string) *api.Status {
 			peer.State = "not connected"
 			peer.StateSince = m.outageBegan
 			s.Gossip.Clusters = append(s.Gossip.Clusters, identity.Reach{Cluster: c, State: identity.Unreachable})
-			lost := api.Problem{ID: api.ProblemPeer, Message: "peer " + c + " is not connected: dial tcp: i/o timeout"}
+			lost := api.Problem{ID: problem.Peer, Message: "peer " + c + " is not connected: dial tcp: i/o timeout"}
 			lost.Cluster = c
-			s.AddCoded(lost)
+			s.AddProblems(lost)
 		}
 		s.Peers = append(s.Peers, peer)
 	}

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"causeway/internal/problem"
 	"causeway/observe/api"
 	"causeway/observe/overview/incident"
 )
@@ -51,18 +52,18 @@ func (m *mesh) incident() (in outage) {
 // causeProblem gives a cause that is only a problem's message the title of its kind, and
 // makes the message its Detail.
 func (m *mesh) causeProblem(v view, cause *incident.Cause) *problemCard {
-	kind := cmp.Or(remedies[cause.ID], otherRemedy)
+	kind := problem.KindOf(cause.ID)
 	p := &problemCard{ID: cause.ID, Title: cause.Title, Tone: warn}
-	if slices.ContainsFunc(v.status.ProblemDetails, func(p api.Problem) bool { return p.Message == cause.Title }) {
-		p.Title = kind.title
-		p.Advice = kind.advice
+	if !cause.Titled() {
+		p.Title = kind.Title
+		p.Advice = kind.Advice
 		p.generic = true
 		cause.Detail = cause.Title
 	}
 
 	next := cause.Next
 	if len(next) == 0 {
-		next = strings.Fields(kind.command)
+		next = strings.Fields(kind.Command)
 	}
 	p.Key, p.Command = elementID("problem", p.Title), m.command(v.cluster(), next...)
 	return p

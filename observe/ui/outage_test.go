@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"causeway/internal/problem"
 	"causeway/observe/api"
 	"causeway/observe/flow"
 )
@@ -90,7 +91,7 @@ func TestOverviewLeadsWithOneCause(t *testing.T) {
 func TestUnrelatedProblemsAreNotFolded(t *testing.T) {
 	t.Parallel()
 	m := newOutage(t)
-	m.problems = []api.Problem{{ID: api.ProblemMapFull, Message: "the map of backends is full"}}
+	m.problems = []api.Problem{{ID: problem.MapFull, Message: "the map of backends is full"}}
 	m.send(call{from: "east/shop/cart", to: "east/shop/redis", service: "shop/redis", count: 9, fate: "refused"})
 	page := await(t, start(t, m.sources()...), "9 refused")
 
@@ -101,7 +102,7 @@ func TestUnrelatedProblemsAreNotFolded(t *testing.T) {
 func TestServiceLeadsBeforeAWarning(t *testing.T) {
 	t.Parallel()
 	m := newMesh(t)
-	m.problems = []api.Problem{{ID: api.ProblemPathMTU, Message: "the MTU is 1280", Degraded: true}}
+	m.problems = []api.Problem{{ID: problem.PathMTU, Message: "the MTU is 1280", Degraded: true}}
 	m.troubled = []api.Event{{
 		At: m.outageBegan, Kind: api.EventFailover, Cluster: "east", Service: "shop/cart", To: []string{"west"},
 		Lost: []api.LostCluster{{Cluster: "east", Why: api.LostNotReady}},

@@ -8,7 +8,6 @@ import (
 	"net/http/httptest"
 	"net/netip"
 	"net/url"
-	"os"
 	"regexp"
 	"strings"
 	"testing"
@@ -95,22 +94,6 @@ func TestOverviewNeedsNoFlows(t *testing.T) {
 	await(t, base, "west is unreachable", "shop/cart", "Flows are turned off")
 	for _, path := range []string{"/map", "/flows", "/service?name=shop/cart"} {
 		await(t, base+path, "set flows.enabled to true")
-	}
-}
-
-func TestEveryProblemHasARemedy(t *testing.T) {
-	source, err := os.ReadFile("../api/problems.go")
-	if err != nil {
-		t.Fatal(err)
-	}
-	ids := regexp.MustCompile(`Problem\w+ += "(.+)"`).FindAllStringSubmatch(string(source), -1)
-	for _, id := range ids {
-		if _, ok := remedies[id[1]]; !ok && id[1] != api.ProblemOther {
-			t.Errorf("remedies lacks %s", id[1])
-		}
-	}
-	if len(ids) < len(remedies) {
-		t.Errorf("found only %d IDs", len(ids))
 	}
 }
 

@@ -21,6 +21,7 @@ import (
 
 	"causeway/internal/dev/testenv"
 	"causeway/internal/dev/testenv/bubble"
+	"causeway/internal/problem"
 	"causeway/observe/api"
 	"causeway/observe/flow"
 	"causeway/observe/ui/internal/redact"
@@ -58,7 +59,7 @@ func TestSharedUIHidesOtherNamespaces(t *testing.T) {
 	m := newMesh(t)
 	m.send(shop...)
 	m.send(call{from: "north/shop/catalog", to: "north/payments/ledger", service: "payments/ledger", port: 5432, count: 9, fate: "denied"})
-	m.problems = []api.Problem{{ID: api.ProblemPolicy, Message: "NetworkPolicy payments/ledger is not enforced"}}
+	m.problems = []api.Problem{{ID: problem.Policy, Message: "NetworkPolicy payments/ledger is not enforced"}}
 	down := api.Event{At: time.Now(), Kind: api.EventServiceDown, Cluster: "north", Service: "payments/ledger"}
 	drained := api.Event{At: time.Now(), Kind: api.EventDrained, Cluster: "north", Reason: "moving the ledger"}
 	m.troubled = []api.Event{down}

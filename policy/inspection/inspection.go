@@ -5,10 +5,10 @@ package inspection
 
 import (
 	"context"
-	"errors"
 	"log/slog"
 	"time"
 
+	"causeway/internal/helmvalues"
 	"causeway/policy"
 )
 
@@ -17,7 +17,8 @@ import (
 const RootName, BundleName = "causeway-inspection-root", "causeway-inspection-ca"
 
 // ErrDisabled means that no controller hands out keys.
-var ErrDisabled = errors.New("TLS inspection is not enabled: run clustermesh upgrade --tls-inspection, or set the chart's tlsInspection.enabled")
+var ErrDisabled = helmvalues.Errorf("TLS inspection is not enabled: %v, or set the chart's tlsInspection.enabled",
+	helmvalues.Run("tls-inspection", ""))
 
 // Source supplies one node's keys.
 type Source interface {

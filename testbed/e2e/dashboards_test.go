@@ -21,6 +21,7 @@ import (
 	"causeway/identity"
 	"causeway/identity/pki"
 	"causeway/internal/dev/testenv"
+	"causeway/internal/problem"
 	"causeway/internal/wait"
 	"causeway/observe/api"
 	"causeway/testbed"
@@ -241,7 +242,7 @@ func (b monitoredBed) reportsFailedExport() {
 	await := func(want bool) {
 		b.eventually("the status of the export", func() string {
 			status, err := client.Status(b.Context())
-			if err != nil || slices.ContainsFunc(status.ProblemDetails, func(p api.Problem) bool { return p.ID == api.ProblemFlowExport }) != want {
+			if err != nil || slices.ContainsFunc(status.ProblemDetails, func(p api.Problem) bool { return p.ID == problem.FlowExport }) != want {
 				return fmt.Sprintf("%v, want a problem: %t", err, want)
 			}
 			return ""

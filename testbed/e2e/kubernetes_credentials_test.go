@@ -12,17 +12,17 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"causeway/clustermesh/ca/nodecreds"
 	"causeway/identity/nodeapi"
 	"causeway/identity/spiffe/svid"
 	"causeway/internal/dev/testenv"
 	"causeway/internal/ports"
+	"causeway/internal/problem"
 	"causeway/k8s/install"
-	"causeway/observe/api"
 	"causeway/testbed"
 	"causeway/testbed/internal/releases"
-
-	"golang.org/x/sync/errgroup"
 )
 
 const pinnedPod = `
@@ -147,7 +147,7 @@ func TestKubernetesNodeIsConfinedAndRevoked(t *testing.T) {
 	})
 	k.eventually("the shared secrets are replaced", func() string {
 		// Cluster DNS may have run on the revoked node, so the status need not be ok.
-		if out, _ := k.clustermesh("status", "--context", "east", "--node", "node1"); !strings.Contains(out, "credentials per-node") || strings.Contains(out, api.ProblemCertificate) {
+		if out, _ := k.clustermesh("status", "--context", "east", "--node", "node1"); !strings.Contains(out, "credentials per-node") || strings.Contains(out, problem.Certificate) {
 			return "status: " + out
 		}
 		return ""

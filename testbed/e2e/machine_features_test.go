@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"causeway/internal/dev/testenv"
+	"causeway/internal/problem"
 	"causeway/k8s/install"
 	"causeway/observe/api"
 	"causeway/testbed"
@@ -198,7 +199,7 @@ func (m *machine) wantHealthy() {
 			return fmt.Sprint(out, err)
 		}
 		for _, p := range status.ProblemDetails {
-			if p.ID != api.ProblemGossip {
+			if p.ID != problem.Gossip {
 				return p.Message
 			}
 		}

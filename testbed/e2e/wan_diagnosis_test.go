@@ -9,6 +9,7 @@ import (
 
 	"causeway/internal/dev/testenv"
 	"causeway/internal/l4"
+	"causeway/internal/problem"
 	"causeway/observe/api"
 	"causeway/testbed"
 )
@@ -119,7 +120,7 @@ func (b diagnosisBed) awaitPair(node string, parts ...string) {
 	b.eventually(fmt.Sprintf("%s reports %q", node, parts), func() string {
 		status := b.statusOf(node)
 		for _, p := range status.ProblemDetails {
-			if p.ID == api.ProblemUnreachable && !status.OK && containsEach(p.Message, parts...) {
+			if p.ID == problem.Unreachable && !status.OK && containsEach(p.Message, parts...) {
 				b.Logf("%s: %v", node, status.ProblemDetails)
 				return ""
 			}
@@ -132,7 +133,7 @@ func (b diagnosisBed) wantOnlyPairs(nodes ...string) {
 	b.Helper()
 	for _, node := range nodes {
 		b.eventually(node+" reports the outage once", func() string {
-			if all := b.statusOf(node).ProblemDetails; len(all) != 1 || all[0].ID != api.ProblemUnreachable {
+			if all := b.statusOf(node).ProblemDetails; len(all) != 1 || all[0].ID != problem.Unreachable {
 				return fmt.Sprint(all)
 			}
 			return ""

@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"causeway/internal/dev/testenv"
-	"causeway/observe/api"
+	"causeway/internal/problem"
 	"causeway/testbed/internal/bedtest"
 )
 
@@ -101,13 +101,13 @@ func (c cluster) openStateDirectory() {
 	}
 
 	// Status reports the Services and gateway objects that only a restore puts back.
-	lost := []string{api.ProblemEtcd, api.ProblemGateway}
+	lost := []string{problem.Etcd, problem.Gateway}
 	if c.has("state/gateway-objects.json") {
 		// A node never saves a Secret, and translates nothing until it is applied again.
 		i := slices.IndexFunc(c.etcd.Keys, func(k Key) bool { return strings.Contains(k.Key, "/objects/Secret/") })
 		c.command(c.etcd.Keys[i].Text, "gateway", "apply", "-f", "-")
 		c.wantKeys(gatewayKeys)
-		lost = []string{api.ProblemEtcd}
+		lost = []string{problem.Etcd}
 	}
 
 	// A record without an intent may be of a peer that was disconnected while the node

@@ -7,15 +7,16 @@ import (
 	"regexp"
 	"slices"
 
+	"causeway/internal/problem"
 	"causeway/observe/api"
 )
 
 // dataProblems are the problems that unusable data would cause. The absent peers and
 // the drains cause others.
 var dataProblems = []string{
-	api.ProblemEtcd, api.ProblemRejected, api.ProblemImport, api.ProblemUnknownField, api.ProblemAliasConflict,
-	api.ProblemNotApplied, api.ProblemDatapath, api.ProblemPolicy,
-	api.ProblemGateway, api.ProblemWorkloadIdentity, api.ProblemStateDir,
+	problem.Etcd, problem.Rejected, problem.Import, problem.UnknownField, problem.AliasConflict,
+	problem.NotApplied, problem.Datapath, problem.Policy,
+	problem.Gateway, problem.WorkloadIdentity, problem.StateDir,
 }
 
 // rejection matches what the agent and the CA holder log about data that they cannot use.
@@ -39,7 +40,7 @@ func (c cluster) wantNothingRejected(expectedProblems ...string) {
 			}
 		}
 		for _, store := range status.Stores {
-			if store.Local && !store.Synced && !slices.Contains(expectedProblems, api.ProblemEtcd) {
+			if store.Local && !store.Synced && !slices.Contains(expectedProblems, problem.Etcd) {
 				failed = errors.Join(failed, errors.New("the agent has not synced with its etcd"))
 			}
 		}

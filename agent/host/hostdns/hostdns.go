@@ -20,6 +20,7 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/identity"
 	"causeway/internal/companion"
+	"causeway/internal/problem"
 	"causeway/lb"
 	"causeway/tunnel"
 )
@@ -94,14 +95,16 @@ func (m *Manager) serving() bool {
 }
 
 // Problems describes why names may not resolve.
-func (m *Manager) Problems() []string {
+func (m *Manager) Problems() problem.List {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	switch {
 	case m.serverErr != nil:
-		return []string{"the DNS server for Service names is not ready: " + m.serverErr.Error()}
+		return problem.List{problem.New(problem.HostDNS,
+			"the DNS server for Service names is not ready: %v", m.serverErr)}
 	case m.resolverErr != nil:
-		return []string{"Service names may not resolve on this host: " + m.resolverErr.Error()}
+		return problem.List{problem.New(problem.HostDNS,
+			"Service names may not resolve on this host: %v", m.resolverErr)}
 	}
 	return nil
 }

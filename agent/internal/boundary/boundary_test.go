@@ -74,7 +74,7 @@ func TestProblems(t *testing.T) {
 		"no cluster that declares":  {service("east", "shop", "area=ue")},
 		"DNS leads to its own pods": {headless},
 	} {
-		got := strings.Join(snapshot(t, services...).Problems([]lb.Name{services[0].Name}), "\n")
+		got := strings.Join(snapshot(t, services...).Problems([]lb.Name{services[0].Name}).Messages(), "\n")
 		if !strings.Contains(got, want) || (want == "" && got != "") {
 			t.Errorf("got %q, want %q", got, want)
 		}

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 
+	"causeway/internal/problem"
 	"causeway/internal/version"
 	"causeway/lb"
 )
@@ -12,26 +13,30 @@ const maxProblems = 10
 
 // Problems describes where the boundaries of Services do not hold, and what they
 // close because of a mistake.
-func (s Snapshot) Problems(services []lb.Name) (all []string) {
+func (s Snapshot) Problems(services []lb.Name) (all problem.List) {
 	if len(services) == 0 {
 		return nil
 	}
 	for _, name := range services {
-		for _, problem := range s.problemsOf(name) {
-			all = append(all, fmt.Sprintf("%s of service %s: %s", lb.AnnotationOnlyClusters, name, problem))
+		for _, mistake := range s.problemsOf(name) {
+			all = append(all, problem.New(problem.Boundary,
+				"%s of service %s: %s", lb.AnnotationOnlyClusters, name, mistake).
+				About(problem.Service, name))
 		}
 	}
 	for r := range s.Tables.GatewayRoutes.Objects(s.Read) {
 		for from, to := range Handoffs(r) {
 			if leak := s.leak(from, to); leak != "" {
-				all = append(all, fmt.Sprintf("a backend or mirror of %s gets no requests, because %s", r.ID, leak))
+				all = append(all, problem.New(problem.Boundary,
+					"a backend or mirror of %s gets no requests, because %s", r.ID, leak).
+					About(problem.Object, r.ID))
 			}
 		}
 	}
-	slices.Sort(all)
-	all = slices.Compact(all)
+	all = all.Sorted()
 	if len(all) > maxProblems {
-		return append(all[:maxProblems], fmt.Sprintf("%d more problems with boundaries", len(all)-maxProblems))
+		return append(all[:maxProblems], problem.New(problem.Boundary,
+			"%d more problems with boundaries", len(all)-maxProblems))
 	}
 	return all
 }

@@ -160,7 +160,9 @@ func TestOnlyABrokenZoneWithNamesIsAProblem(t *testing.T) {
 	} {
 		var s api.Status
 		m := Monitor{results: []result{{api.DNSDelegation{Zone: zone.Name, State: c.state}, c.used}}}
-		m.AddTo(&s)
+		for _, p := range m.Section(&s) {
+			s.AddProblems(api.ProblemOf(p))
+		}
 		if len(s.Problems) != c.problems || len(s.Degraded) != c.degraded {
 			t.Errorf("%+v: problems %q, degraded %q", c, s.Problems, s.Degraded)
 		}

@@ -2,7 +2,6 @@ package delegation
 
 import (
 	"context"
-	"fmt"
 	"math/rand/v2"
 	"net/netip"
 	"slices"
@@ -10,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"causeway/internal/problem"
 	"causeway/internal/wait"
 	"causeway/lb/globaldns"
 	"causeway/observe/api"
@@ -109,26 +109,27 @@ func (m *Monitor) Latest() []api.DNSDelegation {
 	return all
 }
 
-// AddTo adds the last results to a status. A zone without names only degrades it,
-// because a new installation cannot be delegated yet.
-func (m *Monitor) AddTo(s *api.Status) {
+// Section adds the last results to a status, and returns their problems. A zone without
+// names only degrades the node, because a new installation cannot be delegated yet.
+func (m *Monitor) Section(s *api.Status) (problems problem.List) {
 	if m.OnRequest {
-		return
+		return nil
 	}
+
 	for _, r := range m.latest() {
 		s.DNSDelegations = append(s.DNSDelegations, r.DNSDelegation)
-		findings := strings.Join(r.Findings, "; ")
-		text := fmt.Sprintf("the delegation of %s is %s: %s; compare the parent zone with "+
-			"clustermesh global-dns records", r.Zone, r.State, findings)
-		switch {
-		case r.State == api.DelegationOK:
-		case r.State == api.DelegationUnknown:
-			s.AddDegraded(api.ProblemDNSDelegation,
-				fmt.Sprintf("the delegation of %s could not be checked: %s", r.Zone, findings))
-		case r.State == api.DelegationBroken && r.used:
-			s.AddProblems(api.ProblemDNSDelegation, text)
-		default:
-			s.AddDegraded(api.ProblemDNSDelegation, text)
+		if r.State == api.DelegationOK {
+			continue
 		}
+
+		findings := strings.Join(r.Findings, "; ")
+		p := problem.New(problem.DNSDelegation, "the delegation of %s is %s: %s", r.Zone, r.State, findings).
+			Advise("compare the parent zone with clustermesh global-dns records")
+		if r.State == api.DelegationUnknown {
+			p = problem.New(problem.DNSDelegation, "the delegation of %s could not be checked: %s", r.Zone, findings)
+		}
+		p.Degraded = r.State != api.DelegationBroken || !r.used
+		problems = append(problems, p.About(problem.Object, r.Zone))
 	}
+	return problems
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"causeway/internal/problem"
 	"causeway/lb/globaldns"
 	"causeway/observe/api"
 )
@@ -67,21 +68,24 @@ func describeName(name string, r globaldns.Resolution, health globaldns.Health) 
 
 // Problems describes a server that does not answer, and names that clients cannot
 // rely on.
-func (f *Feed) Problems() (problems []string) {
+func (f *Feed) Problems() (problems problem.List) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	switch {
 	case f.failure != nil:
-		problems = append(problems, fmt.Sprintf("this node's DNS server at %s is not running: %v; "+
-			"if the port is in use, change globalDNS.listen", f.cfg.Listen, f.failure))
+		problems = append(problems, problem.New(problem.GlobalDNS,
+			"this node's DNS server at %s is not running: %v", f.cfg.Listen, f.failure).
+			Advise("if the port is in use, change globalDNS.listen"))
 	case f.connected && !f.status.Fed && f.unsent == nil:
-		problems = append(problems, "this node's DNS server does not answer until the agent has read the host names")
+		problems = append(problems, problem.New(problem.GlobalDNS,
+			"this node's DNS server does not answer until the agent has read the host names"))
 	}
 	health := f.healthLocked()
-	var ofNames []string
+	var ofNames problem.List
 	for name, r := range f.names {
-		if problem := f.problemLocked(name, r, health); problem != "" {
-			ofNames = append(ofNames, "global DNS name "+name+": "+problem)
+		if why := f.problemLocked(name, r, health); why != "" {
+			ofNames = append(ofNames, problem.New(problem.GlobalDNS, "global DNS name %s: %s", name, why).
+				About(problem.Object, name))
 		}
 	}
 	return append(problems, first(ofNames, "global DNS names")...)
@@ -149,10 +153,11 @@ func (f *Feed) servesLocked(cluster, zone string) bool {
 }
 
 // first sorts problems, and replaces all but maxReported with their number.
-func first(problems []string, subjects string) []string {
-	slices.Sort(problems)
+func first(problems problem.List, subjects string) problem.List {
+	problems = problems.Sorted()
 	if more := len(problems) - maxReported; more > 0 {
-		return append(problems[:maxReported], fmt.Sprintf("%d more %s have problems", more, subjects))
+		return append(problems[:maxReported], problem.New(problem.GlobalDNS,
+			"%d more %s have problems", more, subjects))
 	}
 	return problems
 }

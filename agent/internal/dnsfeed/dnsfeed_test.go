@@ -162,7 +162,7 @@ func TestAnswers(t *testing.T) {
 		awaitAnswer(t, ask, step.what, shopHost, step.want)
 	}
 	names := f.Names().Names
-	problems := f.Problems()
+	problems := f.Problems().Messages()
 	if len(names) != 2 || names[0].Ignored == "" || len(problems) != 1 || !strings.Contains(problems[0], "outside the zones") {
 		t.Errorf("the names are %+v, with the problems %q", names, problems)
 	}
@@ -378,7 +378,7 @@ func TestPublisherIsReplaced(t *testing.T) {
 		t.Fatal(err)
 	}
 	testenv.Eventually(t, "the second agent reports the declaration", func() bool {
-		return slices.ContainsFunc(second.Problems(), func(p string) bool { return strings.Contains(p, shopID.Path()) })
+		return slices.ContainsFunc(second.Problems().Messages(), func(p string) bool { return strings.Contains(p, shopID.Path()) })
 	})
 	p.expect("with an invalid declaration", shopID, published)
 	p.store.Wipe()

@@ -1,6 +1,7 @@
 package dnsfeed
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -14,6 +15,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"causeway/internal/problem"
 	"causeway/internal/wait"
 	"causeway/kvstore"
 	"causeway/lb/globaldns"
@@ -41,14 +43,16 @@ type Publisher struct {
 
 	mu sync.Mutex
 	// problems is by the declaration's path, or "" for the publisher's own.
-	problems map[string]string
+	problems map[string]problem.Problem
 }
 
 // NewPublisher returns a Publisher. Call Run.
-func NewPublisher(cfg Config) *Publisher { return &Publisher{cfg: cfg, problems: map[string]string{}} }
+func NewPublisher(cfg Config) *Publisher {
+	return &Publisher{cfg: cfg, problems: map[string]problem.Problem{}}
+}
 
 // Problems describes what is not published.
-func (p *Publisher) Problems() []string {
+func (p *Publisher) Problems() problem.List {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return first(slices.Collect(maps.Values(p.problems)), "global DNS declarations")
@@ -60,7 +64,8 @@ func (p *Publisher) setProblem(path string, err error) {
 	if err == nil {
 		delete(p.problems, path)
 	} else {
-		p.problems[path] = fmt.Sprintf("%.600v", err)
+		since := cmp.Or(p.problems[path].Since, time.Now())
+		p.problems[path] = problem.New(problem.GlobalDNS, "%.600v", err).About(problem.Object, path).Began(since)
 	}
 }
 

@@ -16,6 +16,7 @@ import (
 	"causeway/datapath"
 	"causeway/identity"
 	"causeway/internal/l4"
+	"causeway/internal/problem"
 	"causeway/internal/scope"
 	"causeway/lb"
 )
@@ -57,8 +58,8 @@ type Keeper struct {
 	cfg Config
 
 	// mu orders the writes of Guard and Run.
-	mu  sync.Mutex
-	err error
+	mu      sync.Mutex
+	failure problem.Failure
 	// applied has the scopes of the last sync, by peer.
 	applied map[string]scope.Scope
 }
@@ -212,8 +213,9 @@ func (k *Keeper) sync(read statedb.ReadTxn, v *Inventory, complete, portsComplet
 	}
 	errs = append(errs, k.cfg.Kernel.SetHidden(k.podsOutside(read, common), complete))
 	pending, err := k.cfg.Kernel.Prune(func(id identity.ClusterID) bool { return !listed[id] && k.cfg.Gone(id) })
-	k.err = errors.Join(append(errs, err)...)
-	return k.err == nil && !pending
+	err = errors.Join(append(errs, err)...)
+	k.failure.Set(err)
+	return err == nil && !pending
 }
 
 func (k *Keeper) podsOutside(read statedb.ReadTxn, namespaces scope.Namespaces) (pods []identity.Endpoint) {
@@ -229,9 +231,9 @@ func (k *Keeper) podsOutside(read statedb.ReadTxn, namespaces scope.Namespaces) 
 func (k *Keeper) Pending(peer string, want scope.Scope) string {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	switch {
-	case k.err != nil:
-		return k.err.Error()
+	switch err := k.failure.Err(); {
+	case err != nil:
+		return err.Error()
 	case k.applied[peer] != want:
 		return "the scope has not reached its datapath"
 	}
@@ -239,11 +241,6 @@ func (k *Keeper) Pending(peer string, want scope.Scope) string {
 }
 
 // Problems returns the error of the last attempt to write the scopes.
-func (k *Keeper) Problems() []string {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if k.err == nil {
-		return nil
-	}
-	return []string{k.err.Error()}
+func (k *Keeper) Problems() problem.List {
+	return k.failure.Report(func(err error) problem.Problem { return problem.New(problem.NotApplied, "%v", err) })
 }

@@ -14,6 +14,7 @@ import (
 
 	"causeway/clustermesh/table"
 	"causeway/identity"
+	"causeway/internal/problem"
 	"causeway/internal/wait"
 	"causeway/lb"
 )
@@ -286,20 +287,24 @@ func (k *Keeper) report(name lb.Name, err error) {
 
 // Problems describes the backends that peers do not get, and the forwarders that this
 // node cannot run.
-func (k *Keeper) Problems() (problems []string) {
+func (k *Keeper) Problems() (problems problem.List) {
 	read := k.dir.Tables.DB.ReadTxn()
 	for _, service := range k.listed.services() {
 		if err := k.dir.Explain(read, service); err != nil {
-			problem := fmt.Sprintf("service %s: %v", k.dir.userName(read, service), err)
-			if len(problems) < maxProblems && !slices.Contains(problems, problem) {
-				problems = append(problems, problem)
+			name := k.dir.userName(read, service)
+			p := problem.New(problem.Export, "service %s: %v", name, err).About(problem.Service, name).Degrading()
+			if len(problems) < maxProblems && !slices.Contains(problems, p) {
+				problems = append(problems, p)
 			}
 		}
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for _, name := range slices.SortedFunc(maps.Keys(k.failed), compareNames)[:min(len(k.failed), maxProblems)] {
-		problems = append(problems, fmt.Sprintf("this node cannot run the forwarder %s: %v", name, k.failed[name]))
+		problems = append(problems, problem.New(problem.Export,
+			"this node cannot run the forwarder %s: %v", name, k.failed[name]).
+			About(problem.Object, name).
+			Degrading())
 	}
 	return problems
 }

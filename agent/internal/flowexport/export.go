@@ -14,6 +14,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"causeway/internal/problem"
 	"causeway/observe/flow"
 )
 
@@ -103,11 +104,9 @@ func (e *Exporter) Run(ctx context.Context) {
 }
 
 // Problems describes the destinations that are failing or losing records.
-func (e *Exporter) Problems() (all []string) {
+func (e *Exporter) Problems() (all problem.List) {
 	for _, q := range e.queues {
-		if problem := q.problem(); problem != "" {
-			all = append(all, problem)
-		}
+		all = append(all, q.problems()...)
 	}
 	return all
 }

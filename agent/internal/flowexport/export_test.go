@@ -84,7 +84,7 @@ func (r *running) waitExported(t *testing.T, n int) {
 func (r *running) waitProblem(t *testing.T, text string) {
 	t.Helper()
 	tabletest.Eventually(t, "a problem has "+text, func() bool {
-		return strings.Contains(strings.Join(r.Problems(), ""), text)
+		return strings.Contains(strings.Join(r.Problems().Messages(), ""), text)
 	})
 }
 

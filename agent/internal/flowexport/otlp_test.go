@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/hex"
+	"fmt"
 	"net"
 	"os"
 	"path/filepath"
@@ -110,8 +111,8 @@ func TestOTLPWithMutualTLSAndAToken(t *testing.T) {
 		{"Unauthenticated", cfg.HeadersFile, "Authorization: Bearer right\n"},
 	} {
 		e.waitProblem(t, step.problem)
-		if strings.Contains(e.problem(), "hunter2") {
-			t.Errorf("the problem shows the token: %s", e.problem())
+		if strings.Contains(fmt.Sprint(e.Problems()), "hunter2") {
+			t.Errorf("the problem shows the token: %s", e.Problems())
 		}
 		write(t, step.file+".new", []byte(step.fixed))
 		if err := os.Rename(step.file+".new", step.file); err != nil {

@@ -3,12 +3,12 @@ package flowexport
 import (
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"slices"
 	"sync/atomic"
 	"time"
 
+	"causeway/internal/problem"
 	"causeway/internal/wait"
 	"causeway/observe/flow"
 )
@@ -144,18 +144,22 @@ func (q *queue) write(ctx context.Context, batch []*flow.Record) []*flow.Record 
 	return slices.Delete(batch, 0, written+rejected)
 }
 
-func (q *queue) problem() string {
+func (q *queue) problems() problem.List {
 	lost := q.overflowed.Load() + q.rejected.Load()
 	// Without further records, no write would ever clear a rejection.
 	gaveUp := q.gaveUp.Load()
 	if err := q.failure.Load(); err != nil && (gaveUp == 0 || time.Since(time.Unix(0, gaveUp)).Abs() < lossReportWindow) {
-		return fmt.Sprintf("flow export to %s is failing (%d records lost since the agent started): %v",
-			q.destination, lost, *err)
+		return problem.List{problem.New(problem.FlowExport,
+			"flow export to %s is failing (%d records lost since the agent started): %v",
+			q.destination, lost, *err).
+			About(problem.Object, q.destination)}
 	}
 	if time.Since(time.Unix(0, q.lastOverflow.Load())).Abs() < lossReportWindow {
-		return fmt.Sprintf("flow export to %s has not kept up in the last minute (%d records lost "+
-			"since the agent started): use a faster destination, or filter with flows.export.include",
-			q.destination, lost)
+		return problem.List{problem.New(problem.FlowExport,
+			"flow export to %s has not kept up in the last minute (%d records lost since the agent "+
+				"started)", q.destination, lost).
+			Fix("use a faster destination, or filter with flows.export.include").
+			About(problem.Object, q.destination)}
 	}
-	return ""
+	return nil
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"causeway/internal/problem"
 	"causeway/lb"
 	"causeway/observe/flow"
 )
@@ -52,16 +53,18 @@ func (c *Collector) checkResolved(r *flow.Record) {
 
 // Unresolved describes the Services' names that this node's pods keep failing to
 // resolve.
-func (c *Collector) Unresolved() (problems []string) {
+func (c *Collector) Unresolved() (problems problem.List) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for query, u := range c.unresolved {
 		if u.count >= flow.MinFailures && time.Since(u.last) <= unresolvedFor {
-			problems = append(problems, fmt.Sprintf("pods get NXDOMAIN for %s: %s", strings.TrimSuffix(query, "."), u.why))
+			name := strings.TrimSuffix(query, ".")
+			problems = append(problems, problem.New(problem.Unresolved, "pods get NXDOMAIN for %s: %s", name, u.why).
+				About(problem.Object, name).
+				Degrading())
 		}
 	}
-	slices.Sort(problems)
-	return problems
+	return problems.Sorted()
 }
 
 // whyUnresolved returns the shown name of the Service that a query is meant for, and

@@ -1,19 +1,19 @@
 package handover
 
 import (
-	"fmt"
 	"net/netip"
 	"sync"
 	"time"
 
 	"causeway/clustermesh/table"
 	"causeway/datapath/ciliummaps"
+	"causeway/internal/problem"
 	"causeway/lb/routing"
 )
 
 // UnreachablePeers describes the peers whose pod IPs are left to a Cilium that does not
 // know them. An unreadable IP cache is no evidence of that.
-func UnreachablePeers(t *table.Tables) (problems []string) {
+func UnreachablePeers(t *table.Tables) (problems problem.List) {
 	read := t.DB.ReadTxn()
 	for peer := range t.Peers.Objects(read) {
 		if len(peer.RealIPs.CIDRs) == 0 {
@@ -29,9 +29,12 @@ func UnreachablePeers(t *table.Tables) (problems []string) {
 			}
 		}
 		if lacks, _ := ciliummaps.LacksPods(ciliummaps.Dir, pods); lacks {
-			problems = append(problems, fmt.Sprintf("traffic to the pod IPs of %s is still left to Cilium, which knows "+
-				"none of them and treats them as external: connect that cluster to the ClusterMesh, "+
-				`run "clustermesh peers set-pod-ips %[1]s alias", or finish the migration`, peer.Name))
+			problems = append(problems, problem.New(problem.PodNetwork,
+				"traffic to the pod IPs of %s is still left to Cilium, which knows none of them and treats "+
+					"them as external", peer.Name).
+				Fix("connect that cluster to the ClusterMesh, run \"clustermesh peers set-pod-ips %s alias\", "+
+					"or finish the migration", peer.Name).
+				About(problem.Cluster, peer.Name))
 		}
 	}
 	return problems
@@ -46,7 +49,7 @@ type PortShortage struct {
 }
 
 // Problems takes the datapath's count of such connections.
-func (s *PortShortage) Problems(count uint64, now time.Time) []string {
+func (s *PortShortage) Problems(count uint64, now time.Time) problem.List {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if count > s.count {
@@ -55,6 +58,8 @@ func (s *PortShortage) Problems(count uint64, now time.Time) []string {
 	if now.After(s.until) {
 		return nil
 	}
-	return []string{fmt.Sprintf("pods had no free source port to reserve for %d connections, which can break those that "+
-		`Cilium translates: restart the clients that "clustermesh migrate mesh" lists, and finish the migration`, count)}
+	return problem.List{problem.New(problem.PodNetwork,
+		"pods had no free source port to reserve for %d connections, which can break those that "+
+			"Cilium translates", count).
+		Fix("restart the clients that \"clustermesh migrate mesh\" lists, and finish the migration")}
 }

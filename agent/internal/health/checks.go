@@ -9,9 +9,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"log/slog"
-	"maps"
 	"net"
 	"net/http"
 	"slices"
@@ -24,6 +22,7 @@ import (
 
 	"causeway/clustermesh/table"
 	"causeway/identity"
+	"causeway/internal/problem"
 	"causeway/internal/wait"
 	"causeway/lb"
 )
@@ -58,9 +57,8 @@ type Checks struct {
 	open    map[lb.Name]*healthCheck
 	servers sync.WaitGroup
 
-	mu sync.Mutex
 	// failed explains why ports could not be opened.
-	failed map[uint16]string
+	failed problem.Latest
 }
 
 // healthCheck is the server of one service.
@@ -87,7 +85,7 @@ func newChecks(tables *table.Tables, log *slog.Logger) *Checks {
 	return &Checks{
 		tables: tables, log: log,
 		listen: func(port uint16) (net.Listener, error) { return net.Listen("tcp", ":"+strconv.Itoa(int(port))) },
-		wanted: map[lb.Name]uint16{}, open: map[lb.Name]*healthCheck{}, failed: map[uint16]string{},
+		wanted: map[lb.Name]uint16{}, open: map[lb.Name]*healthCheck{},
 	}
 }
 
@@ -145,10 +143,7 @@ func (h *Checks) close() {
 		check.server.Close()
 	}
 	clear(h.open)
-
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	clear(h.failed)
+	h.failed.Set()
 }
 
 // setWanted records the service's desired port.
@@ -171,37 +166,35 @@ func (h *Checks) step() bool {
 			delete(h.open, name)
 		}
 	}
-	failed := map[uint16]string{}
+	var failed problem.List
 	for name, port := range h.wanted {
 		if h.open[name] != nil {
 			continue
 		}
 		listener, err := h.listen(port)
 		if err != nil {
-			failed[port] = fmt.Sprintf("cannot serve health checks for service %s, "+
-				"so load balancers will not send it traffic through this node: free port %d: %v",
-				name, port, err)
+			failed = append(failed, problem.New(problem.Listen,
+				"cannot serve health checks for service %s, so load balancers will not send it traffic "+
+					"through this node", name).
+				Fix("free port %d: %v", port, err).
+				About(problem.Service, name))
 			continue
 		}
 		h.serve(name, port, listener)
 	}
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	for port, problem := range failed {
-		if h.failed[port] != problem {
-			h.log.Error(problem)
+
+	logged := h.failed.Problems().Messages()
+	for _, message := range failed.Messages() {
+		if !slices.Contains(logged, message) {
+			h.log.Error(message)
 		}
 	}
-	h.failed = failed
+	h.failed.Set(failed.Sorted()...)
 	return len(failed) == 0
 }
 
 // Problems describes the ports that could not be opened.
-func (h *Checks) Problems() []string {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	return slices.Sorted(maps.Values(h.failed))
-}
+func (h *Checks) Problems() problem.List { return h.failed.Problems() }
 
 func (h *Checks) serve(name lb.Name, port uint16, listener net.Listener) {
 	check := &healthCheck{port: port, server: &http.Server{

@@ -10,6 +10,7 @@ import (
 
 	"causeway/clustermesh/table"
 	"causeway/internal/l4"
+	"causeway/internal/problem"
 	"causeway/lb"
 	"causeway/lb/routing"
 )
@@ -57,4 +58,4 @@ func (g *Gateways) Run(ctx context.Context) error {
 }
 
 // Problems describes the ports that could not be opened.
-func (g *Gateways) Problems() []string { return g.checks.Problems() }
+func (g *Gateways) Problems() problem.List { return g.checks.Problems() }

@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"causeway/internal/problem"
 	"causeway/k8s"
 )
 
@@ -127,14 +128,17 @@ func (k *KubeProxy) setDown(down bool, now time.Time) {
 }
 
 // Problems reports that the ports are left to a kube-proxy that does not run.
-func (k *KubeProxy) Problems() []string {
+func (k *KubeProxy) Problems() problem.List {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if k.downSince.IsZero() || time.Since(k.downSince) < kubeProxyPatience {
 		return nil
 	}
-	return []string{"load balancer health checks of this node fail: their ports are left to kube-proxy, " +
-		"whose pod has not been ready for over a minute; fix that pod, or remove kube-proxy"}
+	return problem.List{problem.New(problem.Listen,
+		"load balancer health checks of this node fail: their ports are left to kube-proxy, whose "+
+			"pod has not been ready for over a minute").
+		Advise("fix that pod, or remove kube-proxy").
+		Began(k.downSince)}
 }
 
 // responds reports whether kube-proxy serves modeURL.

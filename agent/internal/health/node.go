@@ -10,10 +10,11 @@ import (
 	"net/http"
 	"net/netip"
 	"strconv"
-	"sync"
 	"time"
 
 	"causeway/clustermesh/table"
+	"causeway/internal/helmvalues"
+	"causeway/internal/problem"
 	"causeway/internal/wait"
 	"causeway/k8s"
 )
@@ -41,8 +42,8 @@ type Node struct {
 	saved  *Answers
 	log    *slog.Logger
 
-	mu     sync.Mutex
-	failed string // why the endpoint is unavailable
+	// failure is why the endpoint is unavailable.
+	failure problem.Failure
 }
 
 // NewNode returns a node health server for the given address.
@@ -100,30 +101,21 @@ func (p *Node) serve(ctx context.Context, listener net.Listener) error {
 
 // setListenError records a listen error, or clears it if err is nil.
 func (p *Node) setListenError(err error) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	was := p.failed
-	p.failed = ""
-	if err == nil {
-		return
-	}
-	p.failed = fmt.Sprintf("cannot serve load balancer health checks on %s: %v; "+
-		"free the port, or choose another with clustermesh upgrade --healthz-port 10266 "+
-		"(kubernetes.healthz in the agent's configuration)", p.address, err)
-	if p.failed != was {
-		p.log.Error(p.failed)
+	before := p.failure.Set(err)
+	if err != nil && (before == nil || before.Error() != err.Error()) {
+		p.log.Error(p.listenProblem(err).Message())
 	}
 }
 
-// Problems explains why the health endpoint is unavailable, if it is.
-func (p *Node) Problems() []string {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.failed == "" {
-		return nil
-	}
-	return []string{p.failed}
+func (p *Node) listenProblem(err error) problem.Problem {
+	return problem.New(problem.Listen, "cannot serve load balancer health checks on %s: %v", p.address, err).
+		Advise("free the port, or choose another with ").
+		WithUpgrade(helmvalues.Option("healthz-port", "10266"), " (kubernetes.healthz in the agent's configuration)").
+		About(problem.Object, "kubernetes.healthz")
 }
+
+// Problems explains why the health endpoint is unavailable, if it is.
+func (p *Node) Problems() problem.List { return p.failure.Report(p.listenProblem) }
 
 // proxyHealthResponse has the same format as kube-proxy's response.
 type proxyHealthResponse struct {

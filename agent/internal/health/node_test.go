@@ -81,7 +81,7 @@ func TestHealthzPortTaken(t *testing.T) {
 			t.Fatal("that the port is taken is no problem")
 		}
 	}
-	if got := p.Problems()[0]; !strings.Contains(got, "--healthz-port") || !strings.Contains(got, "kubernetes.healthz") {
+	if got := p.Problems().Messages()[0]; !strings.Contains(got, "--healthz-port") || !strings.Contains(got, "kubernetes.healthz") {
 		t.Errorf("the problem %q names no way out", got)
 	}
 	for _, wrong := range []string{"10256", "node1:10256", ":0", ":http", "no"} {

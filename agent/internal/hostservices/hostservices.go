@@ -19,6 +19,7 @@ import (
 	"causeway/agent/internal/statefile"
 	"causeway/clustermesh/table"
 	"causeway/identity"
+	"causeway/internal/problem"
 	"causeway/internal/validate"
 	"causeway/internal/wait"
 	"causeway/lb"
@@ -185,10 +186,12 @@ func (m *Manager) list() []api.HostServiceStatus {
 }
 
 // Problems describes the host services that fail for some or all clients.
-func (m *Manager) Problems() (problems []string) {
+func (m *Manager) Problems() (problems problem.List) {
 	for _, s := range m.list() {
 		if s.Problem != "" {
-			problems = append(problems, fmt.Sprintf("host service %s: %s", s.Service, s.Problem))
+			problems = append(problems, problem.New(problem.HostService, "host service %s: %s", s.Service, s.Problem).
+				About(problem.Service, s.Service).
+				Degrading())
 		}
 	}
 	return problems

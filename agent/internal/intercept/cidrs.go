@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"causeway/identity"
+	"causeway/internal/helmvalues"
 	"causeway/lb/routing"
 )
 
@@ -37,7 +38,7 @@ func (k *Keeper) CheckPod(pod identity.Endpoint) error {
 	for _, ip := range []netip.Addr{pod.Address, pod.Address6} {
 		if ip.IsValid() && !routing.Contains(k.cfg.Declared, ip) {
 			return fmt.Errorf("its IP %s is outside the cluster's pod CIDRs: add its subnet with "+
-				"clustermesh upgrade --pod-cidr, or to cluster.podCIDRs", ip)
+				"%v, or to cluster.podCIDRs", ip, helmvalues.Option("pod-cidr", ""))
 		}
 	}
 	return nil

@@ -19,6 +19,7 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/datapath"
 	"causeway/identity"
+	"causeway/internal/problem"
 	"causeway/internal/wait"
 )
 
@@ -73,7 +74,7 @@ type Keeper struct {
 	mu       sync.Mutex
 	outdated bool // whether to plan again
 	listed   []string
-	problems []string
+	problems problem.List
 	err      error
 }
 
@@ -140,12 +141,13 @@ func (k *Keeper) Wait(ctx context.Context) error {
 }
 
 // Problems describes the pod traffic that is not encrypted.
-func (k *Keeper) Problems() []string {
+func (k *Keeper) Problems() problem.List {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	all := slices.Clone(k.problems)
 	if err := errors.Join(k.err, k.cfg.Kernel.Err()); err != nil {
-		all = append(all, "pod traffic within the cluster may not be encrypted until a retry succeeds: "+err.Error())
+		all = append(all, problem.New(problem.Encryption,
+			"pod traffic within the cluster may not be encrypted until a retry succeeds: %v", err))
 	}
 	return all
 }

@@ -8,6 +8,7 @@ import (
 
 	"causeway/datapath"
 	"causeway/identity"
+	"causeway/internal/problem"
 	"causeway/lb/routing"
 )
 
@@ -62,18 +63,20 @@ func (c cluster) plan(wasClosed bool) plan {
 	return p
 }
 
-func (p plan) problems() (all []string) {
+func (p plan) problems() (all problem.List) {
 	if len(p.plain) > 0 {
-		all = append(all, "pod traffic with "+named(p.plain)+" is not encrypted: in chained mode, "+
-			"both nodes need encryption mode all")
+		all = append(all, problem.New(problem.Encryption,
+			"pod traffic with %s is not encrypted: in chained mode, both nodes need encryption mode all",
+			named(p.plain)))
 	}
 	if len(p.missing) > 0 {
 		effect := "is not encrypted"
 		if len(p.closed) > 0 {
 			effect = "is dropped"
 		}
-		all = append(all, "traffic to pods on "+named(p.missing)+" "+effect+", because no agent has registered there: "+
-			"run one on every node, or use encryption mode inter-cluster")
+		all = append(all, problem.New(problem.Encryption,
+			"traffic to pods on %s %s, because no agent has registered there", named(p.missing), effect).
+			Fix("run one on every node, or use encryption mode inter-cluster"))
 	}
 	return all
 }
@@ -87,7 +90,7 @@ func named(nodes []string) string {
 
 // Conflicts describes the features that do not work with the interception, going
 // by the names of a node's interfaces. They may be enabled after the installation.
-func Conflicts(interfaces []string) (all []string) {
+func Conflicts(interfaces []string) (all problem.List) {
 	for _, c := range []struct{ prefix, effect string }{
 		{"vlan.eth.", "encrypted traffic bypasses AWS security groups for pods"},
 		{"antrea-gw", "Antrea forwards pod traffic in Open vSwitch, where Causeway cannot encrypt it"},
@@ -95,7 +98,9 @@ func Conflicts(interfaces []string) (all []string) {
 		{"vethwe-", "Weave Net bridges pod traffic, so Causeway cannot encrypt it"},
 	} {
 		if i := slices.IndexFunc(interfaces, func(name string) bool { return strings.HasPrefix(name, c.prefix) }); i >= 0 {
-			all = append(all, fmt.Sprintf("%s (interface %s): use encryption mode inter-cluster", c.effect, interfaces[i]))
+			all = append(all, problem.New(problem.Encryption, "%s (interface %s)", c.effect, interfaces[i]).
+				Fix("use encryption mode inter-cluster").
+				About(problem.Object, interfaces[i]))
 		}
 	}
 	return all

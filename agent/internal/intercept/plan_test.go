@@ -35,7 +35,7 @@ func TestClosedCIDRs(t *testing.T) {
 		c := twoNodes()
 		tc.change(&c)
 		p := c.plan(tc.wasClosed)
-		got := strings.Join(p.problems(), "\n")
+		got := strings.Join(p.problems().Messages(), "\n")
 		if len(p.closed) > 0 != tc.closed || (got == "") != (tc.problem == "") || !strings.Contains(got, tc.problem) {
 			t.Errorf("%s: closed %v with the problems %q, want %t and %q", name, p.closed, got, tc.closed, tc.problem)
 		}
@@ -90,7 +90,7 @@ func TestOverlayIPsMustBeInPodCIDRs(t *testing.T) {
 
 func TestConflicts(t *testing.T) {
 	got := Conflicts([]string{"eth0", "eth0.7", "vlan.eth.1", "vlan.eth.2"})
-	if len(got) != 1 || !strings.Contains(got[0], "security groups") {
+	if len(got) != 1 || !strings.Contains(got[0].Message(), "security groups") {
 		t.Errorf("got %q, want one problem about security groups", got)
 	}
 }

@@ -16,6 +16,7 @@ import (
 	"causeway/clustermesh/gossip"
 	"causeway/clustermesh/peering"
 	"causeway/internal/codec"
+	"causeway/internal/problem"
 	"causeway/internal/wait"
 	"causeway/kvstore"
 )
@@ -73,11 +74,12 @@ func ringToStore(own gossip.Ring, stored peering.StoredRing) (ring peering.Store
 }
 
 // Problems reports that the node does not have its cluster's keyring yet.
-func (s *Syncer) Problems() []string {
+func (s *Syncer) Problems() problem.List {
 	if s.Member.Ring().At > 0 {
 		return nil
 	}
-	return []string{"gossip: this node has not read the mesh's keys from etcd yet"}
+	return problem.List{problem.New(problem.Gossip,
+		"gossip: this node has not read the mesh's keys from etcd yet")}
 }
 
 // learn installs the keyring in etcd if it is newer, and returns it.

@@ -7,13 +7,13 @@ import (
 
 	"causeway/clustermesh/table"
 	"causeway/identity"
-	"causeway/observe/api"
+	"causeway/internal/problem"
 )
 
 // want checks that there is one problem with text in it, or none if text is empty.
-func want(t *testing.T, what string, got []api.Problem, text string) {
+func want(t *testing.T, what string, got problem.List, text string) {
 	t.Helper()
-	if (text == "" && len(got) > 0) || (text != "" && (len(got) != 1 || !strings.Contains(got[0].Message, text))) {
+	if (text == "" && len(got) > 0) || (text != "" && (len(got) != 1 || !strings.Contains(got[0].Message(), text))) {
 		t.Errorf("%s: got %+v, want %q", what, got, text)
 	}
 }

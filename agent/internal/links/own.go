@@ -2,7 +2,6 @@ package links
 
 import (
 	"context"
-	"fmt"
 	"net/netip"
 	"slices"
 	"sync"
@@ -11,6 +10,7 @@ import (
 	"causeway/agent/internal/tunnels"
 	"causeway/datapath"
 	"causeway/identity"
+	"causeway/internal/problem"
 )
 
 // The pod path within a cluster is monitored too. `peers` does not cover it,
@@ -146,7 +146,7 @@ func (o *Own) probeGossip(ctx context.Context, p *ownPath) {
 }
 
 // Problems describes the ports that are blocked between live nodes.
-func (o *Own) Problems() (list []string) {
+func (o *Own) Problems() (list problem.List) {
 	alive := o.Alive()
 	o.mu.Lock()
 	paths := make([]ownPath, 0, len(o.paths))
@@ -164,16 +164,20 @@ func (o *Own) Problems() (list []string) {
 			if cause == "" {
 				cause = o.Ports.Closed(p.node, p.lastReply) + " must be open between all nodes, in both directions"
 			}
-			list = append(list, fmt.Sprintf("data path: no reply through the tunnel from %s (last reply %s ago); %s",
-				p.node.NodeName(), now.Sub(p.lastReply).Round(100*time.Millisecond), cause))
+			list = append(list, problem.New(problem.Blocked,
+				"data path: no reply through the tunnel from %s (last reply %s ago)",
+				p.node.NodeName(), now.Sub(p.lastReply).Round(100*time.Millisecond)).
+				Advise("%s", cause).
+				About(problem.Node, p.node.NodeName()).
+				Began(p.lastReply))
 		}
 		if p.gossipFailures >= gossipFailureThreshold {
-			list = append(list, fmt.Sprintf(
-				"gossip: %s does not respond on TCP port %d, which must be open between all nodes of the cluster",
-				p.node.NodeName(), o.Gossip))
+			list = append(list, problem.New(problem.Blocked,
+				"gossip: %s does not respond on TCP port %d, which must be open between all nodes of the "+
+					"cluster", p.node.NodeName(), o.Gossip).
+				About(problem.Node, p.node.NodeName()))
 		}
 	}
 	list = append(list, o.tooNarrow(alive)...)
-	slices.Sort(list)
-	return list
+	return list.Sorted()
 }

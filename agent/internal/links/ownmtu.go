@@ -2,7 +2,6 @@ package links
 
 import (
 	"context"
-	"fmt"
 	"maps"
 	"math/rand/v2"
 	"slices"
@@ -10,6 +9,7 @@ import (
 
 	"causeway/datapath"
 	"causeway/identity"
+	"causeway/internal/problem"
 	"causeway/internal/wait"
 )
 
@@ -170,26 +170,33 @@ func (o *Own) narrowest() (node identity.NodeName, mtu int) {
 	return node, mtu
 }
 
-// Narrowed describes the limit for packets within the cluster, if there is one.
-func (o *Own) Narrowed() []string {
+// Narrowed describes the limit for packets within the cluster, if there is one. By its code,
+// troubleshoot tells it from the limits of peers.
+func (o *Own) Narrowed() problem.List {
 	node, mtu := o.narrowest()
 	if mtu == 0 {
 		return nil
 	}
-	return []string{fmt.Sprintf("the MTU within this cluster is reduced to %d bytes "+
-		"because the path to %s drops or fragments larger packets", mtu, node)}
+	return problem.List{problem.New(problem.PathMTU,
+		"the MTU within this cluster is reduced to %d bytes because the path to %s drops or "+
+			"fragments larger packets", mtu, node).
+		WithCode(problem.CodeOwnCluster).
+		Degrading()}
 }
 
 // tooNarrow describes the paths to live nodes that no MTU fits.
-func (o *Own) tooNarrow(alive []identity.Node) (list []string) {
+func (o *Own) tooNarrow(alive []identity.Node) (list problem.List) {
 	o.mu.Lock()
 	narrow := maps.Clone(o.narrow)
 	o.mu.Unlock()
 
 	for name, mtu := range narrow {
 		if mtu == 0 && slices.ContainsFunc(alive, func(n identity.Node) bool { return n.NodeName() == name }) {
-			list = append(list, fmt.Sprintf("data path: even packets of %d bytes to %s are dropped or fragmented, "+
-				"while smaller ones get through; raise the MTU of the network between the nodes", minMTU, name))
+			list = append(list, problem.New(problem.Blocked,
+				"data path: even packets of %d bytes to %s are dropped or fragmented, while smaller ones "+
+					"get through", minMTU, name).
+				Advise("raise the MTU of the network between the nodes").
+				About(problem.Node, name))
 		}
 	}
 	return list

@@ -52,7 +52,7 @@ func TestMTUFollowsThePathsWithinACluster(t *testing.T) {
 			narrowMTU.Store(step.path)
 			time.Sleep(4 * time.Duration(len(nodes)) * ownMTUInterval) // The bubble's clock is fake.
 
-			status := strings.Join(append(own.Narrowed(), own.Problems()...), "\n")
+			status := strings.Join(append(own.Narrowed().Messages(), own.Problems().Messages()...), "\n")
 			if limit.Load() != step.limit || !strings.Contains(status, step.status) || (step.status == "" && status != "") {
 				t.Errorf("on a path of %d bytes, the limit is %d and status says %q", step.path, limit.Load(), status)
 			}

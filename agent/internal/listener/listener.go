@@ -4,10 +4,10 @@ package listener
 
 import (
 	"context"
-	"fmt"
 	"net"
-	"sync/atomic"
 	"time"
+
+	"causeway/internal/problem"
 )
 
 // retry is the pause before a listener that has failed is opened again.
@@ -21,7 +21,7 @@ type Optional struct {
 	Listen           func(address string) (net.Listener, error)
 	Serve            func(context.Context, net.Listener) error
 
-	failure atomic.Pointer[error]
+	failure problem.Failure
 }
 
 // Run listens and serves until ctx is done.
@@ -29,11 +29,11 @@ func (o *Optional) Run(ctx context.Context) {
 	for {
 		l, err := o.Listen(o.Address)
 		if err == nil {
-			o.failure.Store(nil)
+			o.failure.Set(nil)
 			err = o.Serve(ctx, l)
 		}
 		if err != nil {
-			o.failure.Store(&err)
+			o.failure.Set(err)
 		}
 		select {
 		case <-time.After(retry):
@@ -44,10 +44,10 @@ func (o *Optional) Run(ctx context.Context) {
 }
 
 // Problems returns the current failure, if any.
-func (o *Optional) Problems() []string {
-	if err := o.failure.Load(); err != nil {
-		return []string{fmt.Sprintf("%s: %v: change the setting, or stop the process that uses the address",
-			o.Setting, *err)}
-	}
-	return nil
+func (o *Optional) Problems() problem.List {
+	return o.failure.Report(func(err error) problem.Problem {
+		return problem.New(problem.Listen, "%s: %v", o.Setting, err).
+			Fix("change the setting, or stop the process that uses the address").
+			About(problem.Object, o.Setting)
+	})
 }

@@ -22,7 +22,7 @@ func TestHubbleListenerReportsAPortInUseAndRetries(t *testing.T) {
 		go l.Run(t.Context())
 		results <- errors.New("address already in use")
 		synctest.Wait()
-		if got := strings.Join(l.Problems(), ""); !strings.HasPrefix(got, "hubble.listen: address already in use") {
+		if got := strings.Join(l.Problems().Messages(), ""); !strings.HasPrefix(got, "hubble.listen: address already in use") {
 			t.Errorf("problem %q", got)
 		}
 		results <- nil

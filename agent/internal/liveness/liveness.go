@@ -13,6 +13,7 @@ import (
 	"causeway/agent/internal/pathcheck"
 	"causeway/clustermesh/table"
 	"causeway/identity"
+	"causeway/internal/problem"
 )
 
 // Tables is the part of [table.Tables] that this package uses. The whole type
@@ -41,7 +42,7 @@ type Writer struct {
 	onAccused func(pathcheck.Accusations)
 
 	mu      sync.Mutex
-	problem string // last error from writing the tables
+	failure problem.Failure // of writing the tables
 }
 
 // NewWriter returns the writer of the node self.
@@ -92,13 +93,7 @@ func (l *Writer) update(change func()) {
 	l.updating.Lock()
 	defer l.updating.Unlock()
 	change()
-	err := l.write()
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.problem = ""
-	if err != nil {
-		l.problem = "failed to apply node liveness: " + err.Error()
-	}
+	l.failure.Set(l.write())
 }
 
 func (l *Writer) write() error {
@@ -130,13 +125,10 @@ func (l *Writer) Row(node identity.NodeName) identity.Liveness {
 }
 
 // Problems returns the last failure to write the tables, if any.
-func (l *Writer) Problems() []string {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.problem == "" {
-		return nil
-	}
-	return []string{l.problem}
+func (l *Writer) Problems() problem.List {
+	return l.failure.Report(func(err error) problem.Problem {
+		return problem.New(problem.Gossip, "failed to apply node liveness: %v", err)
+	})
 }
 
 // withRevoked replaces gossip's rows for revoked nodes.

@@ -8,7 +8,6 @@ package native
 
 import (
 	"cmp"
-	"fmt"
 	"maps"
 	"math/rand/v2"
 	"net/netip"
@@ -18,6 +17,7 @@ import (
 
 	"causeway/datapath"
 	"causeway/identity"
+	"causeway/internal/problem"
 	"causeway/observe/api"
 )
 
@@ -213,15 +213,18 @@ func (r *Router) Status() (*api.Routing, <-chan struct{}) {
 }
 
 // Problems lists this node's faults. A network that drops pod IPs is not one.
-func (r *Router) Problems() (problems []string) {
+func (r *Router) Problems() (problems problem.List) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.podsErr != nil {
-		problems = append(problems, fmt.Sprintf("new pods cannot use native routing: %v", r.podsErr))
+		problems = append(problems, problem.New(problem.Datapath,
+			"new pods cannot use native routing: %v", r.podsErr))
 	}
 	for _, n := range r.nodes {
 		if p := r.peers[n.Address]; p != nil && p.rejected != nil {
-			return append(problems, fmt.Sprintf("traffic from node %s stays tunneled: %v", p.Name, p.rejected))
+			return append(problems, problem.New(problem.Datapath,
+				"traffic from node %s stays tunneled: %v", p.Name, p.rejected).
+				About(problem.Object, p.Name))
 		}
 	}
 	return problems

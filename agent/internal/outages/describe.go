@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"causeway/clustermesh/gossip"
+	"causeway/internal/problem"
 	"causeway/observe/api"
 )
 
@@ -19,16 +20,8 @@ type group struct {
 	others          []string
 }
 
-// Describe returns the status messages for a list of [Monitor.List].
-func Describe(list []api.Unreachable) (messages []string) {
-	for _, p := range Problems(list) {
-		messages = append(messages, p.Message)
-	}
-	return messages
-}
-
-// Problems is Describe with each message's cluster and age.
-func Problems(list []api.Unreachable) (problems []api.Problem) {
+// Problems describes a list of [Monitor.List].
+func Problems(list []api.Unreachable) (problems problem.List) {
 	var groups []*group
 	reporters := map[string]bool{}
 	for _, u := range list {
@@ -45,18 +38,17 @@ func Problems(list []api.Unreachable) (problems []api.Problem) {
 		groups[i].others = append(groups[i].others, u.From)
 	}
 	for _, g := range groups[:min(len(groups), maxMessages)] {
-		problems = append(problems, api.Problem{
-			ID: api.ProblemUnreachable, Message: g.message(len(reporters) >= gossip.MaxReporters),
-			Cluster: g.Cluster, Since: g.Since,
-		})
+		detail := g.message(len(reporters) >= gossip.MaxReporters)
+		problems = append(problems, problem.New(problem.Unreachable, "%s", detail).Reaching(g.Cluster).Began(g.Since))
 	}
 	if len(groups) > maxMessages {
 		pairs := 0
 		for _, g := range groups[maxMessages:] {
 			pairs += g.Count * (1 + len(g.others))
 		}
-		problems = append(problems, api.Problem{ID: api.ProblemUnreachable, Message: fmt.Sprintf(
-			"more pairs of nodes cannot reach each other (%d): see .unreachable in clustermesh status -o json", pairs)})
+		problems = append(problems, problem.New(problem.Unreachable,
+			"more pairs of nodes cannot reach each other (%d)", pairs).
+			Fix("see .unreachable in clustermesh status -o json"))
 	}
 	return problems
 }

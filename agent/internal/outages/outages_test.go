@@ -124,7 +124,9 @@ func (x fixture) set(node int, l identity.Liveness) {
 
 type reports = map[identity.NodeName][]gossip.UnreachableNodes
 
-func (x fixture) status(others reports) string { return strings.Join(Describe(x.List(others)), "\n") }
+func (x fixture) status(others reports) string {
+	return strings.Join(Problems(x.List(others)).Messages(), "\n")
+}
 
 func (x fixture) run() {
 	done := make(chan error)

@@ -25,6 +25,7 @@ import (
 
 	"causeway/clustermesh/table"
 	"causeway/identity"
+	"causeway/internal/problem"
 	"causeway/internal/wait"
 	"causeway/lb"
 )
@@ -93,7 +94,7 @@ type Checker struct {
 	byAddress map[netip.Addr]*identity.Node
 	accused   Accusations
 	probes    uint64
-	problem   string
+	failure   problem.Failure // of reading the activity
 }
 
 // New returns a Checker, after passing the previous run's verdicts to
@@ -263,13 +264,11 @@ func (c *Checker) Stats() Stats {
 }
 
 // Problems describes why failures may be detected late.
-func (c *Checker) Problems() []string {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.problem == "" {
-		return nil
-	}
-	return []string{c.problem}
+func (c *Checker) Problems() problem.List {
+	return c.failure.Report(func(err error) problem.Problem {
+		return problem.New(problem.Datapath,
+			"unreachable nodes may be detected late, because reading node activity failed: %v", err)
+	})
 }
 
 // activityTicks returns the ticks between reads of the activity records. Each read
@@ -303,12 +302,7 @@ func (c *Checker) readActivity(all bool) (records int) {
 		}
 	}
 
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.problem = ""
-	if err != nil {
-		c.problem = fmt.Sprintf("unreachable nodes may be detected late, because reading node activity failed: %v", err)
-	}
+	c.failure.Set(err)
 	return records
 }
 

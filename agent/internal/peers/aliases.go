@@ -2,13 +2,13 @@ package peers
 
 import (
 	"context"
-	"fmt"
 	"log/slog"
 	"math/rand/v2"
 	"slices"
 	"time"
 
 	"causeway/clustermesh/peering"
+	"causeway/internal/problem"
 )
 
 const (
@@ -75,8 +75,8 @@ func (p *Peers) maintainAliases(ctx context.Context) {
 		}
 		if time.Since(lastNetworkCheck) >= networkCheckInterval {
 			lastNetworkCheck = time.Now()
-			p.aliasConflicts.Store(new(append(p.findAliasConflicts(channels), p.findGroupConflicts()...)))
-			p.interfaceConflicts.Store(new(p.checkInterfaces(channels)))
+			p.aliasConflicts.Set(append(p.findAliasConflicts(channels), p.findGroupConflicts()...)...)
+			p.interfaceConflicts.Set(p.checkInterfaces(channels).Degrading()...)
 		}
 	}
 }
@@ -104,22 +104,24 @@ func (p *Peers) updateAliases(ctx context.Context, c *Channel) {
 
 // findAliasConflicts describes this node's networks that overlap aliases. The node that
 // allocated them may have had other routes, and routes can be added later.
-func (p *Peers) findAliasConflicts(channels []*Channel) (problems []string) {
+func (p *Peers) findAliasConflicts(channels []*Channel) (problems problem.List) {
 	if !slices.ContainsFunc(channels, func(c *Channel) bool { return len(c.Peer().Aliases) > 0 }) {
 		return nil
 	}
 	networks, err := p.cfg.Networks()
 	if err != nil {
-		return []string{err.Error()}
+		return problem.List{problem.New(problem.AliasConflict, "%v", err)}
 	}
 	for _, c := range channels {
 		for _, a := range c.Peer().Aliases {
 			if i := slices.IndexFunc(networks, func(n peering.Network) bool {
 				return n.Range.Overlaps(a.Local)
 			}); i >= 0 {
-				problems = append(problems, fmt.Sprintf("%s, the alias of %s's %s, hides addresses "+
-					"in %s from pods (%s): set peering.aliases to unused CIDRs, then disconnect and reconnect %[2]s",
-					a.Local, c.Cluster, a.Real, networks[i].Range, networks[i].Use))
+				problems = append(problems, problem.New(problem.AliasConflict,
+					"%s, the alias of %s's %s, hides addresses in %s from pods (%s)",
+					a.Local, c.Cluster, a.Real, networks[i].Range, networks[i].Use).
+					Fix("set peering.aliases to unused CIDRs, then disconnect and reconnect %s", c.Cluster).
+					About(problem.Object, a.Local))
 			}
 		}
 	}
@@ -127,9 +129,4 @@ func (p *Peers) findAliasConflicts(channels []*Channel) (problems []string) {
 }
 
 // Problems describes the networks that alias CIDRs shadow.
-func (p *Peers) Problems() []string {
-	if conflicts := p.aliasConflicts.Load(); conflicts != nil {
-		return *conflicts
-	}
-	return nil
-}
+func (p *Peers) Problems() problem.List { return p.aliasConflicts.Problems() }

@@ -1,12 +1,12 @@
 package peers
 
 import (
-	"fmt"
 	"net/netip"
 	"slices"
 	"time"
 
 	"causeway/clustermesh/peering"
+	"causeway/internal/problem"
 )
 
 // attachedInterval is how long a peer's routes may hide a joined host's new network.
@@ -27,7 +27,7 @@ func (p *Peers) protectAttached() (hidden bool) {
 
 // findGroupConflicts describes the host's networks that overlap the group's own CIDRs, which
 // cannot have aliases, or a peer's that has none yet.
-func (p *Peers) findGroupConflicts() (problems []string) {
+func (p *Peers) findGroupConflicts() (problems problem.List) {
 	if p.cfg.Attached == nil {
 		return nil
 	}
@@ -36,8 +36,11 @@ func (p *Peers) findGroupConflicts() (problems []string) {
 	for _, cidr := range p.cfg.Claims.Self().Ranges() {
 		for _, network := range networks {
 			if cidr.Overlaps(network) && network.Bits() >= min(cidr.Bits(), cidr.Addr().BitLen()/2) {
-				problems = append(problems, fmt.Sprintf("the group's CIDR %s overlaps this host's network %s, so "+
-					"they hide parts of each other: renumber the network, or give this host a group of its own", cidr, network))
+				problems = append(problems, problem.New(problem.AliasConflict,
+					"the group's CIDR %s overlaps this host's network %s, so they hide parts of each other",
+					cidr, network).
+					Fix("renumber the network, or give this host a group of its own").
+					About(problem.Object, cidr))
 			}
 		}
 	}
@@ -48,7 +51,7 @@ func (p *Peers) findGroupConflicts() (problems []string) {
 	return problems
 }
 
-func awaitsAlias(peer peering.Peer, networks []netip.Prefix) (problems []string) {
+func awaitsAlias(peer peering.Peer, networks []netip.Prefix) (problems problem.List) {
 	if peer.Cluster.ByAddress() {
 		return nil // Its pods' CIDRs are not routed.
 	}
@@ -56,9 +59,11 @@ func awaitsAlias(peer peering.Peer, networks []netip.Prefix) (problems []string)
 	for _, real := range peer.Cluster.Ranges() {
 		cidr := netip.PrefixFrom(peer.Aliases.Local(real.Addr()), real.Bits())
 		if i := slices.IndexFunc(networks, cidr.Overlaps); i >= 0 {
-			problems = append(problems, fmt.Sprintf("the CIDR %s of peer %s overlaps this host's network %s, so this host "+
-				"does not use that peer until the group's first host gives it an alias: check that the first host runs",
-				cidr, peer.Name(), networks[i]))
+			problems = append(problems, problem.New(problem.AliasConflict,
+				"the CIDR %s of peer %s overlaps this host's network %s, so this host does not use that "+
+					"peer until the group's first host gives it an alias", cidr, peer.Name(), networks[i]).
+				Fix("check that the first host runs").
+				About(problem.Object, cidr))
 		}
 	}
 

@@ -13,6 +13,7 @@ import (
 
 	"causeway/clustermesh/peering"
 	"causeway/identity/pki"
+	"causeway/internal/problem"
 	"causeway/internal/wait"
 	"causeway/observe/api"
 )
@@ -42,7 +43,7 @@ type Certs struct {
 	renewing sync.Mutex // serializes writes to the files
 
 	mu      sync.Mutex
-	problem string // last error from renewing this node's certificate
+	renewal problem.Failure // of this node's certificate
 }
 
 // Run renews this node's certificate before it expires, until ctx is done.
@@ -86,12 +87,11 @@ func (c *Certs) renewPostdated(ctx context.Context) (errs error) {
 // is set. The etcd client picks up the new files by itself.
 func (c *Certs) renewOwn(ctx context.Context, now bool) (err error) {
 	defer func() {
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		c.problem = ""
-		if err != nil && ctx.Err() == nil {
-			c.problem = "cannot renew this node's etcd client certificate: " + err.Error()
+		if ctx.Err() != nil {
+			c.renewal.Set(nil)
+			return
 		}
+		c.renewal.Set(err)
 	}()
 	if c.cfg.RenewOwn != nil {
 		return c.cfg.RenewOwn(ctx, now)
@@ -178,15 +178,15 @@ func (c *Certs) try(ctx context.Context, old *x509.Certificate, pair pki.Pair) e
 
 // clockProblems reports this node's certificates that are not valid yet. etcd's own
 // error does not tell that from expiry.
-func (c *Certs) clockProblems() (all []string) {
+func (c *Certs) clockProblems() (all problem.List) {
 	now := c.cfg.Now()
 	for _, one := range []struct{ name, file, fix string }{
 		{"the cluster's CA", c.cfg.CAFile, "replace the CA"},
 		{"this node's etcd client certificate", c.cfg.CertFile, "give the node a new certificate"},
 	} {
 		if cert, err := readCert(one.file); err == nil && now.Before(cert.NotBefore) {
-			all = append(all, fmt.Sprintf("%s %s: correct this clock or, if the issuer's was ahead, %s",
-				one.name, validityProblem(cert, now), one.fix))
+			all = append(all, problem.New(problem.Certificate, "%s %s", one.name, validityProblem(cert, now)).
+				Fix("correct this clock or, if the issuer's was ahead, %s", one.fix))
 		}
 	}
 	return all
@@ -205,32 +205,32 @@ func readCert(file string) (*x509.Certificate, error) {
 }
 
 // Problems returns the problems with certificates that no peer status includes.
-func (c *Certs) Problems() (all []string) {
-	c.mu.Lock()
-	problem := c.problem
-	c.mu.Unlock()
-	all = c.clockProblems()
-	if problem != "" {
-		all = append(all, problem)
-	}
+func (c *Certs) Problems() problem.List {
+	all := slices.Concat(c.clockProblems(), c.renewal.Report(renewalProblem))
 	for _, ch := range c.cfg.Channels.OfPeers() {
-		if text := revocationProblem(ch.Peer(), c.cfg.Now()); text != "" {
-			all = append(all, text)
-		}
+		all = append(all, revocationProblem(ch.Peer(), c.cfg.Now())...)
 	}
 	return all
+}
+
+func renewalProblem(err error) problem.Problem {
+	return problem.New(problem.Certificate, "cannot renew this node's etcd client certificate: %v", err)
 }
 
 // certReplaceGrace is how long the replacement of a certificate at a peer may take.
 const certReplaceGrace = 5 * time.Second
 
 // revocationProblem reports that a revoked node still has access to a peer.
-func revocationProblem(p peering.Peer, now time.Time) string {
+func revocationProblem(p peering.Peer, now time.Time) problem.List {
 	if p.Exposed.IsZero() || now.Sub(p.Exposed) < certReplaceGrace {
-		return ""
+		return nil
 	}
-	return fmt.Sprintf("peer %s: a revoked node keeps its access until the peer has replaced this "+
-		"cluster's certificate, which is retried: see clustermesh troubleshoot", p.Name())
+	return problem.List{problem.New(problem.Certificate,
+		"peer %s: a revoked node keeps its access until the peer has replaced this cluster's "+
+			"certificate, which is retried", p.Name()).
+		Fix("see clustermesh troubleshoot").
+		About(problem.Cluster, p.Name()).
+		Began(p.Exposed)}
 }
 
 // List returns all certificates.
@@ -257,11 +257,10 @@ func (c *Certs) List() []api.Cert {
 			add(certPeer+ch.Cluster, c.cfg.file(ch.Cluster, peerCertFile), leaf, true)
 		}
 	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
+	failure := c.renewal.Err()
 	for i := range out {
-		if out[i].Name == certAgent {
-			out[i].Problem = c.problem
+		if out[i].Name == certAgent && failure != nil {
+			out[i].Problem = renewalProblem(failure).Message()
 		}
 	}
 	return out

@@ -61,7 +61,7 @@ func TestClockThatWasAheadDoesNotLockOut(t *testing.T) {
 		if cert, err := readCert(c.cfg.CertFile); err != nil || !pki.ValidAt(cert, etcd) {
 			t.Errorf("%s: etcd rejects the certificate (%v)", step.name, err)
 		}
-		if got := strings.Join(c.Problems(), "; "); !strings.Contains(got, step.problem) || (step.problem == "" && got != "") {
+		if got := strings.Join(c.Problems().Messages(), "; "); !strings.Contains(got, step.problem) || (step.problem == "" && got != "") {
 			t.Errorf("%s: the problems are %q, want %q", step.name, got, step.problem)
 		}
 	}

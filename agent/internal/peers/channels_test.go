@@ -53,7 +53,7 @@ func TestAChannelSaysWhenItsStoreNeverHadAHeartbeat(t *testing.T) {
 		t.Errorf("an agent that has just started complains: %q", problems)
 	}
 	if _, problems := c.State(refusals, time.Now().Add(-time.Hour)); len(problems) != 1 ||
-		!strings.Contains(problems[0], "no heartbeat has arrived") {
+		!strings.Contains(problems[0].Message(), "no heartbeat has arrived") {
 		t.Errorf("the problems are %q", problems)
 	}
 }

@@ -44,7 +44,7 @@ func TestStatusOfAPeerWhoseEtcdIsAwayOrHasLostEntries(t *testing.T) {
 			synctest.Wait()
 			_, problems := c.State(p.cfg.Refusals, time.Now())
 			why := p.storeProblem(c)
-			if len(problems) != 1 || !strings.Contains(problems[0], problem) || (why == "") != connected {
+			if len(problems) != 1 || !strings.Contains(problems[0].Message(), problem) || (why == "") != connected {
 				t.Errorf("problems %q, not connected because of %q; want %q, connected %v",
 					problems, why, problem, connected)
 			}

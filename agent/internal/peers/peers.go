@@ -27,6 +27,7 @@ import (
 	"causeway/clustermesh"
 	"causeway/clustermesh/peering"
 	"causeway/clustermesh/table"
+	"causeway/internal/problem"
 )
 
 // Peers reconciles the channels to other clusters with the peer records in the
@@ -40,9 +41,9 @@ type Peers struct {
 	ctx     context.Context
 	queries sync.WaitGroup
 	// aliasConflicts describes this node's networks that overlap aliases.
-	aliasConflicts atomic.Pointer[[]string]
+	aliasConflicts problem.Latest
 	// interfaceConflicts is the result of checkInterfaces.
-	interfaceConflicts atomic.Pointer[[]string]
+	interfaceConflicts problem.Latest
 	// outdated is true while the saved peers wait for etcd.
 	outdated atomic.Bool
 
@@ -95,11 +96,12 @@ func (p *Peers) Restore() error {
 }
 
 // Waiting explains why the saved peers are not watched.
-func (p *Peers) Waiting() []string {
+func (p *Peers) Waiting() problem.List {
 	if !p.outdated.Load() {
 		return nil
 	}
-	return []string{"this node could not save a change of its peers, so it follows none until it has read etcd"}
+	return problem.List{problem.New(problem.Peer,
+		"this node could not save a change of its peers, so it follows none until it has read etcd")}
 }
 
 // loadRecords returns the records saved on disk, or nil if none were ever saved.

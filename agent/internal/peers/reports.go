@@ -156,8 +156,12 @@ func (p *Peers) Word(cluster string) peering.Report {
 	status := p.describe(c, overview, false)
 	out.State = c.Peer().State
 	out.Problems = status.Why
-	if len(status.Why) > 0 && status.Why[0] == status.Out.Problem {
+	switch {
+	case len(status.Why) == 0:
+	case status.Why[0] == status.Out.Problem:
 		out.Code = status.Out.Code
+	case status.Why[0] == status.Control.Detail:
+		out.Code = status.Control.Code
 	}
 	out.RTT = time.Duration(status.Out.RTT * float64(time.Millisecond))
 	out.Loss = status.Out.Loss

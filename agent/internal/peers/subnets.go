@@ -1,11 +1,11 @@
 package peers
 
 import (
-	"fmt"
 	"net/netip"
 	"slices"
 
 	"causeway/clustermesh/peering"
+	"causeway/internal/problem"
 )
 
 // A subnet or a VPN may arrive after a peer, on any node. That does not give the peer new
@@ -20,7 +20,7 @@ type Interfaces struct {
 
 // checkInterfaces keeps peers' cluster IPs out of the node's subnets, and describes the
 // conflicts with pod CIDRs.
-func (p *Peers) checkInterfaces(channels []*Channel) (problems []string) {
+func (p *Peers) checkInterfaces(channels []*Channel) (problems problem.List) {
 	if p.cfg.Interfaces == nil || (len(channels) == 0 && p.cfg.Attached == nil) {
 		return nil
 	}
@@ -42,7 +42,7 @@ func (p *Peers) checkInterfaces(channels []*Channel) (problems []string) {
 	return problems
 }
 
-func (i Interfaces) conflictsWith(peer peering.Peer) []string {
+func (i Interfaces) conflictsWith(peer peering.Peer) problem.List {
 	pods := peer.Aliases.LocalRanges(peer.Cluster.PodCIDRs)
 	reconnect := "disconnect and reconnect " + peer.Name() + ", for another alias"
 	problems := i.filters("peer "+peer.Name(), pods, reconnect)
@@ -52,27 +52,27 @@ func (i Interfaces) conflictsWith(peer peering.Peer) []string {
 
 	for _, a := range peer.Aliases.Pairs(peer.Cluster.PodCIDRs) {
 		if n := slices.IndexFunc(i.Subnets, a.Real.Overlaps); n >= 0 && a.Local == a.Real {
-			problems = append(problems, fmt.Sprintf("the pod CIDR %s of peer %s hides addresses in this node's subnet %s: "+
-				"disconnect and reconnect %[2]s, which gives it an alias", a.Real, peer.Name(), i.Subnets[n]))
+			problems = append(problems, problem.New(problem.AliasConflict,
+				"the pod CIDR %s of peer %s hides addresses in this node's subnet %s",
+				a.Real, peer.Name(), i.Subnets[n]).
+				Fix("disconnect and reconnect %s, which gives it an alias", peer.Name()).
+				About(problem.Object, a.Real))
 		}
 	}
 	return problems
 }
 
-func (i Interfaces) filters(owner string, pods []netip.Prefix, remedy string) []string {
+func (i Interfaces) filters(owner string, pods []netip.Prefix, remedy string) problem.List {
 	n := slices.IndexFunc(pods, i.Filtered.Overlaps)
 	if n < 0 {
 		return nil
 	}
-	return []string{fmt.Sprintf("this node runs Tailscale, which by default drops packets from %s, so its processes and "+
-		"proxies get no replies from %s of %s: %s, or give the node Tailscale's attribute disable-linux-cgnat-drop-rule",
-		i.Filtered, pods[n], owner, remedy)}
+	return problem.List{problem.New(problem.AliasConflict,
+		"this node runs Tailscale, which by default drops packets from %s, so its processes and "+
+			"proxies get no replies from %s of %s", i.Filtered, pods[n], owner).
+		Fix("%s, or give the node Tailscale's attribute disable-linux-cgnat-drop-rule", remedy).
+		About(problem.Object, pods[n])}
 }
 
 // Impairments describes the conflicts between this node's interfaces and pod CIDRs.
-func (p *Peers) Impairments() []string {
-	if conflicts := p.interfaceConflicts.Load(); conflicts != nil {
-		return *conflicts
-	}
-	return nil
-}
+func (p *Peers) Impairments() problem.List { return p.interfaceConflicts.Problems() }

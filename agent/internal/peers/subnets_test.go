@@ -29,7 +29,7 @@ func TestConflictsOfInterfaces(t *testing.T) {
 		if tc.alias != "" {
 			west.Aliases = identity.Aliases{{Real: pods, Local: cidr(tc.alias)}}
 		}
-		got := strings.Join(tc.node.conflictsWith(west), "\n")
+		got := strings.Join(tc.node.conflictsWith(west).Messages(), "\n")
 		if (got == "") != (tc.want == "") || !strings.Contains(got, tc.want) {
 			t.Errorf("%s: %q, want %q", name, got, tc.want)
 		}

@@ -72,7 +72,7 @@ func (p *Peers) checkLocalStore() peering.Check {
 	}
 	if _, problems := p.cfg.Channels.own.State(p.cfg.Refusals, time.Time{}); len(problems) > 0 {
 		check.Outcome = peering.Failed
-		check.Detail = strings.Join(problems, "; ")
+		check.Detail = strings.Join(problems.Messages(), "; ")
 		check.Cause = "fix this cluster's etcd first"
 	}
 	return check

@@ -16,6 +16,7 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/identity"
 	"causeway/identity/pki"
+	"causeway/internal/problem"
 	"causeway/internal/wait/rtt"
 	"causeway/kvstore/standing"
 	"causeway/observe/api"
@@ -85,29 +86,30 @@ func (p *Peers) describe(c *Channel, overview gossip.Overview, includeRemote boo
 		skew = last.clockOffset
 	}
 	out.ClockSkew = skew.Milliseconds()
-	problem := func(text string) {
+	addReason := func(text string) {
 		if text != "" {
 			out.Why = append(out.Why, text)
 		}
 	}
-	problem(p.clockProblem(c.Cluster, skew))
+	addReason(p.clockProblem(c.Cluster, skew))
 	cert := p.certProblem(record, &out)
-	problem(cert)
+	addReason(cert)
 	control := cmp.Or(cert, p.storeProblem(c))
 	out.Control = api.Plane{
 		OK: control == "", Detail: cmp.Or(control, fmt.Sprintf("etcd synced at revision %d", store.Revision)),
 	}
-	if cert == "" {
-		problem(control)
+	if cert == "" && control != "" {
+		out.Control.Code = api.CodeEtcdUnreadable
+		addReason(control)
 	}
 	if store.Excess > 0 {
-		problem(fmt.Sprintf("its etcd has %d entries over this node's quota of %d, which are ignored: "+
+		addReason(fmt.Sprintf("its etcd has %d entries over this node's quota of %d, which are ignored: "+
 			"raise peering.quota, or find out why the peer has so many",
 			store.Excess, p.cfg.Quota))
 	}
 	out.Gossip = p.gossipPlane(c.Cluster, overview)
 	out.Out = p.cfg.Links.Path(c.Cluster, out.Gossip.OK)
-	problem(out.Out.Problem)
+	addReason(out.Out.Problem)
 	if !out.Gossip.OK && follower.Accepted == 0 {
 		out.Gossip = api.Plane{Detail: fmt.Sprintf("gossip: no node of %s is known yet", c.Cluster)}
 	}
@@ -119,18 +121,18 @@ func (p *Peers) describe(c *Channel, overview gossip.Overview, includeRemote boo
 		if !last.stale() {
 			out.Gossip.Detail = cmp.Or(keyMismatch(keysOf(overview), last.remote), out.Gossip.Detail)
 		}
-		problem(out.Gossip.Detail)
+		addReason(out.Gossip.Detail)
 	}
 	for _, port := range slices.Sorted(maps.Keys(last.portFailures)) {
 		if last.portFailures[port] >= portFailureThreshold {
-			problem(port + " must be open between all nodes of both clusters, in both directions, " +
+			addReason(port + " must be open between all nodes of both clusters, in both directions, " +
 				"but no node of " + c.Cluster + " responds on it")
 		}
 	}
 	if includeRemote {
 		out.In = p.inbound(c, last, out.Out)
 		if !out.In.Silent() || !out.Out.Silent() {
-			problem(out.In.Problem)
+			addReason(out.In.Problem)
 		}
 	}
 	out.Nodes = len(overviewNodes(overview, c.Cluster))
@@ -138,7 +140,7 @@ func (p *Peers) describe(c *Channel, overview gossip.Overview, includeRemote boo
 	case record.State == peering.Joining:
 		out.State = string(peering.Joining)
 		if len(out.Why) == 0 {
-			problem("connecting: traffic has not been verified in both directions yet")
+			addReason("connecting: traffic has not been verified in both directions yet")
 		}
 	case len(out.Why) > 0:
 		out.State = "not connected"
@@ -213,7 +215,7 @@ func validityProblem(cert *x509.Certificate, now time.Time) string {
 // findings, such as a filling disk, that do not prevent reads.
 func (p *Peers) storeProblem(c *Channel) string {
 	store, problems := c.State(p.cfg.Refusals, c.Peer().Since)
-	return strings.Join(problems[len(store.Findings):], "; ")
+	return strings.Join(problems[len(store.Findings):].Messages(), "; ")
 }
 
 // gossipPlane returns the health of gossip with a peer. A node that is not a
@@ -301,7 +303,7 @@ func (p *Peers) inboundPath(c *Channel, last report) api.Path {
 	path.OK = len(w.Problems) == 0
 	if !path.OK {
 		path.Problem = fmt.Sprintf("reported by %s: %s", w.Node, w.Problems[0])
-		path.Code = w.Code
+		path.Code = cmp.Or(w.Code, codeFrom06(w.Problems[0], p.cfg.Self.Cluster))
 	}
 	return path
 }
@@ -328,7 +330,7 @@ func reportedBy(via []string) string {
 const staleHeartbeat = 20 * time.Second
 
 // State returns the channel's status and problems, with etcd findings first.
-func (c *Channel) State(refusals *table.Refusals, started time.Time) (api.Store, []string) {
+func (c *Channel) State(refusals *table.Refusals, started time.Time) (api.Store, problem.List) {
 	store := c.Store.Status()
 	follower := c.Follower.State()
 	s := api.Store{
@@ -348,27 +350,45 @@ func (c *Channel) State(refusals *table.Refusals, started time.Time) (api.Store,
 	if lost := lostEntries(c.Cluster, follower); lost != "" {
 		s.Findings = append(s.Findings, lost) // traffic and the watch are unaffected
 	}
-	problems := slices.Clone(s.Findings)
+
+	problems := problem.Reported(problem.Etcd, s.Findings...)
+	fault := func(format string, args ...any) problem.Problem {
+		return problem.New(problem.Etcd, "etcd of cluster %s: %s", c.Cluster, fmt.Sprintf(format, args...))
+	}
 	switch {
 	case !store.Connected:
-		problems = append(problems, fmt.Sprintf("etcd of cluster %s: %s; %s",
-			c.Cluster, cmp.Or(store.LastError, "not reached yet")+reportedBy(store.Via), stateInUse(follower)))
+		s.Outage = cmp.Or(store.LastError, "not reached yet") + reportedBy(store.Via) + "; " + stateInUse(follower)
+		problems = append(problems, fault("%s", s.Outage).WithCode(problem.CodeEtcdDown).Began(store.LastContact))
 	case follower.Lost: // a finding
 	case follower.Restored:
-		problems = append(problems, fmt.Sprintf("etcd of cluster %s: connected, but not synced yet; %s",
-			c.Cluster, stateInUse(follower)))
+		problems = append(problems, fault("connected, but not synced yet; %s", stateInUse(follower)))
 	case !s.Synced:
-		problems = append(problems, fmt.Sprintf("etcd of cluster %s: connected, but not synced yet", c.Cluster))
+		problems = append(problems, fault("connected, but not synced yet"))
 	case s.HeartbeatAge > staleHeartbeat.Milliseconds():
-		problems = append(problems, fmt.Sprintf(
-			"etcd of cluster %s: connected, but the last heartbeat was %s ago; "+
-				"it may not be accepting writes, or its changes exceed the link's bandwidth",
-			c.Cluster, time.Since(follower.Heartbeat).Round(time.Second)))
+		problems = append(problems, fault("connected, but the last heartbeat was %s ago; "+
+			"it may not be accepting writes, or its changes exceed the link's bandwidth",
+			time.Since(follower.Heartbeat).Round(time.Second)).Began(follower.Heartbeat))
 	case s.HeartbeatAge < 0 && time.Since(started) > staleHeartbeat:
-		problems = append(problems, fmt.Sprintf(
-			"etcd of cluster %s: connected, but no heartbeat has arrived; it may not be accepting writes", c.Cluster))
+		problems = append(problems, fault("connected, but no heartbeat has arrived; it may not be accepting writes"))
+	}
+
+	for i := range problems {
+		problems[i].Cluster = c.Cluster
 	}
 	return s, problems
+}
+
+// Section adds the state of each etcd to a status, and returns their problems.
+func (c *Channels) Section(s *api.Status, refusals *table.Refusals) (all problem.List) {
+	for _, channel := range c.All() {
+		store, problems := channel.State(refusals, s.Started)
+		s.Stores = append(s.Stores, store)
+		if !channel.Local {
+			problems = problems[:len(store.Findings)] // The rest are among the peer's reasons.
+		}
+		all = append(all, problems...)
+	}
+	return all
 }
 
 // stateInUse describes what the node uses in place of a cluster's etcd.

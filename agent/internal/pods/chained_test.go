@@ -166,7 +166,7 @@ func testFoundPods(t *testing.T) {
 		t.Errorf("the pod that ran before is %+v", ep)
 	}
 	tabletest.Eventually(t, "status says which pod is not connected, and why", func() bool {
-		p := n.pods.Problems()
+		p := n.pods.Problems().Messages()
 		return len(p) == 1 && strings.Contains(p[0], "default/lost is not connected") &&
 			strings.Contains(p[0], "no veth leads to its address 10.1.1.8")
 	})

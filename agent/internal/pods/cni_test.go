@@ -870,7 +870,7 @@ func TestAPodsLabelsChangeWhileItRuns(t *testing.T) {
 		}
 		time.Sleep(time.Millisecond) // there is no notification
 	}
-	if p := n.pods.Problems()[0]; !strings.Contains(p,
+	if p := n.pods.Problems().Messages()[0]; !strings.Contains(p,
 		"endpoint default/shop-1 still has the identity of its old labels") {
 		t.Errorf("the problem is %q", p)
 	}

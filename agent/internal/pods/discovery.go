@@ -13,6 +13,7 @@ import (
 
 	"causeway/datapath"
 	"causeway/identity"
+	"causeway/internal/problem"
 	"causeway/k8s"
 	"causeway/observe/api"
 )
@@ -51,18 +52,21 @@ func (d *discovery) setFailed(failed map[string]error) {
 	d.failed = failed
 }
 
-func (d *discovery) problems() (problems []string) {
+func (d *discovery) problems() (problems problem.List) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for _, id := range slices.Sorted(maps.Keys(d.failed)) {
 		if errors.Is(d.failed[id], errNoIdentity) {
-			problems = append(problems, fmt.Sprintf("pod %s runs unattached, without other clusters and without the "+
-				"policies that only Causeway enforces: %v", id, d.failed[id]))
+			problems = append(problems, problem.New(problem.PodNetwork,
+				"pod %s runs unattached, without other clusters and without the policies that only Causeway "+
+					"enforces: %v", id, d.failed[id]).
+				About(problem.Pod, id))
 			continue
 		}
-		problems = append(problems, fmt.Sprintf(
+		problems = append(problems, problem.New(problem.PodNetwork,
 			"pod %s is not connected to other clusters: the container runtime did not report it, and %v",
-			id, d.failed[id]))
+			id, d.failed[id]).
+			About(problem.Pod, id))
 	}
 	return problems
 }

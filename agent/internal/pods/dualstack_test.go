@@ -275,7 +275,7 @@ func TestPodsOfAnEarlierLife(t *testing.T) {
 			if got != test.want {
 				t.Errorf("it has %q, want %q", got, test.want)
 			}
-			if problems := strings.Join(after.Problems(), "; "); !strings.HasPrefix(problems, test.wantProblem) ||
+			if problems := strings.Join(after.Problems().Messages(), "; "); !strings.HasPrefix(problems, test.wantProblem) ||
 				(problems == "") != (test.wantProblem == "") {
 				t.Errorf("problems are %q, want %q", problems, test.wantProblem)
 			}

@@ -1,7 +1,6 @@
 package pods
 
 import (
-	"fmt"
 	"maps"
 	"net/http"
 	"slices"
@@ -9,6 +8,7 @@ import (
 	"time"
 
 	"causeway/identity"
+	"causeway/internal/problem"
 	"causeway/observe/api"
 )
 
@@ -66,19 +66,23 @@ func (f *failedAdds) expire(now time.Time) {
 	maps.DeleteFunc(f.byID, func(_ string, failure failedAdd) bool { return now.Sub(failure.last) > addMemory })
 }
 
-func (f *failedAdds) problems(now time.Time) (problems []string) {
+func (f *failedAdds) problems(now time.Time) (problems problem.List) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.expire(now)
 
 	for _, id := range slices.Sorted(maps.Keys(f.byID)) {
 		if failure := f.byID[id]; failure.last.Sub(failure.first) >= addPatience {
-			problems = append(problems, fmt.Sprintf("pod %s cannot start, because its CNI ADD keeps failing: %v", id, failure.err))
+			problems = append(problems, problem.New(problem.PodNetwork,
+				"pod %s cannot start, because its CNI ADD keeps failing: %v", id, failure.err).
+				About(problem.Pod, id).
+				Began(failure.first))
 		}
 	}
 
 	if more := len(problems) - maxReportedAdds; more > 0 {
-		problems = append(problems[:maxReportedAdds], fmt.Sprintf("the CNI ADD of %d more pods keeps failing", more))
+		problems = append(problems[:maxReportedAdds], problem.New(problem.PodNetwork,
+			"the CNI ADD of %d more pods keeps failing", more))
 	}
 	return problems
 }

@@ -15,6 +15,7 @@ import (
 
 	"causeway/clustermesh/table"
 	"causeway/identity"
+	"causeway/internal/problem"
 	"causeway/observe/api"
 )
 
@@ -124,7 +125,7 @@ func (p *Pods) HostPorts() <-chan struct{} {
 func (p *Pods) Renumber(change identity.Renumbered) error { return p.registry.renumber(change) }
 
 // Problems returns pod problems that no row status reflects.
-func (p *Pods) Problems() []string {
+func (p *Pods) Problems() problem.List {
 	return slices.Concat(p.registry.tunnelAddressConflicts(), p.relabeler.queue.problems(), p.discovery.problems(),
 		p.failedAdds.problems(time.Now()))
 }

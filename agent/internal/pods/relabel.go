@@ -3,7 +3,6 @@ package pods
 import (
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"maps"
 	"slices"
@@ -11,6 +10,7 @@ import (
 	"time"
 
 	"causeway/identity"
+	"causeway/internal/problem"
 	"causeway/internal/wait"
 )
 
@@ -185,13 +185,14 @@ func (r *relabelQueue) fail(id string, labels identity.Labels, err error) bool {
 }
 
 // problems describes the pods that still have the identity of their old labels.
-func (r *relabelQueue) problems() (problems []string) {
+func (r *relabelQueue) problems() (problems problem.List) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, id := range slices.Sorted(maps.Keys(r.pending)) {
 		if failed := r.pending[id].err; failed != nil {
-			problems = append(problems, fmt.Sprintf("endpoint %s still has the identity of its old labels: %v",
-				id, failed))
+			problems = append(problems, problem.New(problem.PodNetwork,
+				"endpoint %s still has the identity of its old labels: %v", id, failed).
+				About(problem.Pod, id))
 		}
 	}
 	return problems

@@ -11,6 +11,7 @@ import (
 
 	"causeway/agent/internal/statefile"
 	"causeway/identity"
+	"causeway/internal/problem"
 )
 
 // Restore restores the previous agent's endpoints whose interfaces still exist.
@@ -115,7 +116,7 @@ func (r *registry) restore(ep identity.Endpoint) (bool, error) {
 // tunnelAddressConflicts describes the pods whose address was later reserved as a
 // tunnel address. Other pods still reach them, but the node treats the address
 // as its own.
-func (r *registry) tunnelAddressConflicts() (problems []string) {
+func (r *registry) tunnelAddressConflicts() (problems problem.List) {
 	if !r.cfg.Encrypted || r.cfg.Node.Chained {
 		return nil
 	}
@@ -125,8 +126,11 @@ func (r *registry) tunnelAddressConflicts() (problems []string) {
 		ep := r.byID[id]
 		for _, a := range ep.Addresses() {
 			if pool := r.pools.containing(a); pool != nil && pool.reserves(a) {
-				problems = append(problems, fmt.Sprintf("endpoint %s uses %s, this node's tunnel address, "+
-					"so pods can reach it but the node cannot; recreate the pod", id, a))
+				problems = append(problems, problem.New(problem.PodNetwork,
+					"endpoint %s uses %s, this node's tunnel address, so pods can reach it but the node cannot",
+					id, a).
+					Advise("recreate the pod").
+					About(problem.Pod, id))
 			}
 		}
 	}

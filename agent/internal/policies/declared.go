@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 
 	"causeway/clustermesh/table"
+	"causeway/internal/problem"
 	"causeway/kvstore"
 	"causeway/kvstore/batch"
 	"causeway/kvstore/durable"
@@ -125,12 +126,13 @@ func (s *declaredStore) isInvalid(path string) bool {
 }
 
 // problems describes the policies that etcd has lost and does not get back.
-func (s *declaredStore) problems() []string {
+func (s *declaredStore) problems() problem.List {
 	if s.set.Stranded() {
-		return []string{s.strandedMessage()}
+		return problem.List{problem.New(problem.Policy, "%s", s.strandedMessage())}
 	}
 	if err := s.set.Failure(); err != nil {
-		return []string{fmt.Sprintf("etcd lacks policies that this node has, and rejects them: %v", err)}
+		return problem.List{problem.New(problem.Policy,
+			"etcd lacks policies that this node has, and rejects them: %v", err)}
 	}
 	return nil
 }

@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"slices"
 
+	"causeway/internal/problem"
 	"causeway/k8s"
 	"causeway/observe/api"
 	"causeway/policy"
@@ -44,9 +45,9 @@ func markKeysPending(policies []api.Policy, node string) {
 
 // keyProblems reports an unreachable source of keys. A policy's own problems are
 // left to its status: a tenant's missing Secret must not make nodes unhealthy.
-func keyProblems(keys inspection.Status) []string {
+func keyProblems(keys inspection.Status) problem.List {
 	if keys.Failure != "" {
-		return []string{staleKeysMessage + keys.Failure}
+		return problem.List{problem.New(problem.Policy, staleKeysMessage+"%s", keys.Failure)}
 	}
 	return nil
 }

@@ -3,6 +3,8 @@ package policies
 import (
 	"cmp"
 
+	"causeway/internal/helmvalues"
+	"causeway/internal/problem"
 	"causeway/policy"
 )
 
@@ -57,12 +59,13 @@ func (e *entry) audited() bool {
 // Mode returns the mode that is in the kernel, or the zero value while the agent starts.
 func (p *Policies) Mode() policy.Mode { return p.applied.Load().mode }
 
-func modeProblems(m policy.Mode) []string {
+func modeProblems(m policy.Mode) problem.List {
 	if m.Problem == "" {
 		return nil
 	}
-	return []string{"Cilium's policy mode is unknown, so this node uses " + m.String() + ": " + m.Problem +
-		"; fix that, or set the mode with clustermesh upgrade --policy-mode"}
+	return problem.List{problem.New(problem.Policy, "Cilium's policy mode is unknown, so this node uses %s: %s", m, m.Problem).
+		Advise("fix that, or set the mode with ").
+		WithUpgrade(helmvalues.Option("policy-mode", ""), "")}
 }
 
 // modeWarnings reports where a policy allows more than under Cilium's audit mode.

@@ -19,6 +19,7 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/datapath"
 	"causeway/identity"
+	"causeway/internal/problem"
 	"causeway/internal/wait"
 	"causeway/k8s"
 	"causeway/kvstore"
@@ -191,13 +192,14 @@ func (p *Policies) Whole() bool {
 }
 
 // Problems describes this node's failures to enforce policies as written.
-func (p *Policies) Problems() []string {
+func (p *Policies) Problems() problem.List {
 	return slices.Concat(p.declared.problems(), p.applied.Load().listProblems(), keyProblems(p.cfg.Keys.Status()))
 }
 
-func (f *snapshot) listProblems() []string {
+func (f *snapshot) listProblems() problem.List {
 	const maxProblems = 5
-	all := append(modeProblems(f.mode), slices.Sorted(maps.Values(f.problems))...)
+	failures := slices.Sorted(maps.Values(f.problems))
+	all := append(modeProblems(f.mode), problem.Reported(problem.Policy, failures...)...)
 	return all[:min(len(all), maxProblems)]
 }
 

@@ -53,7 +53,7 @@ func (p *Policies) publishReports(ctx context.Context) {
 		now := p.applied.Load()
 		keys := p.cfg.Keys.Changed()
 		report := nodeReport{
-			now.digest, now.listProblems(), p.hostAddresses(), p.cfg.Keys.Status(), now.mode.String(),
+			now.digest, now.listProblems().Messages(), p.hostAddresses(), p.cfg.Keys.Status(), now.mode.String(),
 			len(now.unenforced) > 0, p.hostPorts(), guards.report(now, p.cfg.view()),
 		}
 		value, _ := json.Marshal(report) // cannot fail
@@ -164,13 +164,20 @@ func (p *Policies) statusOf(ctx context.Context, now *snapshot) (api.PolicyStatu
 				what = "the policy mode " + r.Mode
 				markAllPending(s.Policies)
 			}
-			s.Waiting = append(s.Waiting, "node "+n.Name+" has "+what)
+			awaitNode(&s, n.Name, what)
 		default:
 			markAllPending(s.Policies)
-			s.Waiting = append(s.Waiting, "node "+n.Name+" has no policies: its agent is starting")
+			awaitNode(&s, n.Name, "no policies: its agent is starting")
 		}
 	}
 	return s, err
+}
+
+// awaitNode adds a node that has something else than the policies to the status.
+func awaitNode(s *api.PolicyStatus, node, has string) {
+	message := "node " + node + " has " + has
+	s.Waiting = append(s.Waiting, message)
+	s.WaitingNodes = append(s.WaitingNodes, message)
 }
 
 func (f *snapshot) list(v view) []api.Policy {

@@ -261,7 +261,7 @@ func TestMissingGatewayProxyIsNotCalledAFallback(t *testing.T) {
 	p := misbehaving(t, nil)
 	p.lastFailure = "it ended"
 	p.publish(true)
-	if got := strings.Join(p.snapshot().problems, ""); !strings.Contains(got,
+	if got := strings.Join(p.snapshot().problems.Messages(), ""); !strings.Contains(got,
 		"Gateways and Ingresses on this node fail") || strings.Contains(got, "L4") {
 		t.Errorf("status says %q", got)
 	}

@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"causeway/internal/companion"
+	"causeway/internal/problem"
 	"causeway/internal/wait"
 	"causeway/lb/routing/proxyrecord"
 	"causeway/observe/api"
@@ -139,7 +140,7 @@ type proxiesView struct {
 	current     *process
 	next        *process
 	retiring    []*process
-	problems    []string
+	problems    problem.List
 	outage      string
 	redirecting bool
 	// published is false until the running proxies have been adopted.
@@ -503,16 +504,18 @@ func (p *Proxies) publish(wanted bool) {
 	v := proxiesView{
 		current: p.current, next: p.next, retiring: slices.Clone(p.retiring), redirecting: p.redirecting, published: true,
 	}
-	problem := func(format string, args ...any) { v.problems = append(v.problems, fmt.Sprintf(format, args...)) }
+	report := func(format string, args ...any) {
+		v.problems = append(v.problems, problem.New(problem.L7Proxy, format, args...).About(problem.Object, p.role.name))
+	}
 	switch {
 	case p.current == nil && wanted && p.lastFailure != "":
-		problem("the %s does not run (%s); until it does, %s; see %s",
+		report("the %s does not run (%s); until it does, %s; see %s",
 			p.role.name, p.lastFailure, p.role.outageEffect, p.supervisor.Log.Path)
 	case p.current == nil && wanted && time.Since(p.unavailableSince) > proxyBacklogTimeout:
-		problem("the %s is not ready yet; until it is, %s; see %s",
+		report("the %s is not ready yet; until it is, %s; see %s",
 			p.role.name, p.role.outageEffect, p.supervisor.Log.Path)
 	case p.current != nil && p.lastFailure != "" && p.supervisor.Failures() > 0:
-		problem("the %s could not be replaced, or has failed before (%s); see %s",
+		report("the %s could not be replaced, or has failed before (%s); see %s",
 			p.role.name, p.lastFailure, p.supervisor.Log.Path)
 	}
 	if p.current == nil && len(v.problems) > 0 {
@@ -520,11 +523,11 @@ func (p *Proxies) publish(wanted bool) {
 	}
 	if p.pathErr != nil {
 		v.outage = p.pathErr.Error()
-		problem("connections cannot be redirected to the %s, so %s: %v", p.role.name, p.role.outageEffect, p.pathErr)
+		report("connections cannot be redirected to the %s, so %s: %v", p.role.name, p.role.outageEffect, p.pathErr)
 	}
 	if p.current != nil {
 		for _, s := range p.current.snapshot().Problems {
-			problem("%s: %s", p.role.name, s)
+			report("%s: %s", p.role.name, s)
 		}
 	}
 	p.mu.Lock()

@@ -316,7 +316,7 @@ func TestProxyThatCannotStart(t *testing.T) {
 		t.Error("who waited was served, by nobody")
 	}
 	tabletest.Eventually(t, "the problem is shown", func() bool {
-		return strings.Contains(strings.Join(s.snapshot().problems, "\n"), "there is no room")
+		return strings.Contains(strings.Join(s.snapshot().problems.Messages(), "\n"), "there is no room")
 	})
 	if err := os.Remove(s.block); err != nil {
 		t.Fatal(err)

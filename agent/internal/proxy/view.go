@@ -13,6 +13,7 @@ import (
 	"sync"
 	"time"
 
+	"causeway/internal/problem"
 	"causeway/lb"
 	"causeway/lb/l7/state"
 	"causeway/observe/api"
@@ -41,35 +42,36 @@ func (v *View) gateway() proxiesView {
 	return v.Gateway.snapshot()
 }
 
-// Summary returns the L7 status summary and any problems.
-func (v *View) Summary() (api.L7Summary, []string) {
+// Section adds the L7 summary to a status, and returns the proxies' problems.
+func (v *View) Section(status *api.Status) problem.List {
 	services := map[lb.Name]struct{}{}
 	for _, r := range v.Routes() {
 		services[r.Port.Service] = struct{}{}
 	}
 	pods := v.Proxies.snapshot()
 	gateway := v.gateway()
-	s := api.L7Summary{
+	status.L7 = api.L7Summary{
 		Services: len(services), PID: pods.pid(), Draining: len(pods.retiring), GatewayPID: gateway.pid(),
 		GatewayDraining: len(gateway.retiring),
 	}
 	problems := slices.Concat(pods.problems, gateway.problems)
 	var err error
-	if s.Fallbacks, err = v.Fallbacks(); err != nil {
-		problems = append(problems, "cannot read the counter of connections that fell back to L4: "+err.Error())
+	if status.L7.Fallbacks, err = v.Fallbacks(); err != nil {
+		problems = append(problems, problem.New(problem.L7Proxy,
+			"cannot read the counter of connections that fell back to L4: %v", err))
 	}
-	return s, problems
+	return append(problems, v.Failovers()...)
 }
 
 // Failovers describes the ports for which a proxy has found a cluster failing.
-func (v *View) Failovers() (messages []string) {
+func (v *View) Failovers() problem.List {
+	var messages []string
 	for _, proxies := range []proxiesView{v.Proxies.snapshot(), v.gateway()} {
 		if proxies.current != nil {
 			messages = append(messages, proxies.current.snapshot().Failovers...)
 		}
 	}
-	slices.Sort(messages)
-	return slices.Compact(messages)
+	return problem.Reported(problem.ClusterFailing, messages...).Degrading().Sorted()
 }
 
 // sharesTimeout keeps a stuck proxy from delaying the list of services.

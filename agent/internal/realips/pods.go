@@ -196,6 +196,6 @@ func (r *podRoutes) step(statedb.ReadTxn) (again time.Time, _ error) {
 			delete(r.dirty, p)
 		}
 	}
-	r.routeErr.Store(&failed)
+	r.routeErr.Set(failed)
 	return again, nil
 }

@@ -7,13 +7,14 @@ package realips
 import (
 	"context"
 	"net/netip"
-	"sync/atomic"
+	"slices"
 	"time"
 
 	"github.com/cilium/statedb"
 
 	"causeway/clustermesh/table"
 	"causeway/identity"
+	"causeway/internal/problem"
 )
 
 const retryDelay = 2 * time.Second
@@ -38,17 +39,13 @@ type Keeper struct {
 	// is. The channel is closed when that may have changed.
 	Suspended func() (bool, <-chan struct{})
 
-	routeErr, ruleErr atomic.Pointer[error]
+	routeErr, ruleErr problem.Failure
 }
 
 // Problems describes the changes that have failed.
-func (k *Keeper) Problems() (all []string) {
-	for _, err := range []*error{k.routeErr.Load(), k.ruleErr.Load()} {
-		if err != nil && *err != nil {
-			all = append(all, (*err).Error())
-		}
-	}
-	return all
+func (k *Keeper) Problems() problem.List {
+	describe := func(err error) problem.Problem { return problem.New(problem.Datapath, "%v", err) }
+	return slices.Concat(k.routeErr.Report(describe), k.ruleErr.Report(describe))
 }
 
 func (k *Keeper) active() bool {
@@ -116,7 +113,7 @@ func (k *Keeper) ListNodes(ctx context.Context) error {
 			}
 		}
 		inherits, err := k.SetNodes(nodes, complete)
-		k.ruleErr.Store(&err)
+		k.ruleErr.Set(err)
 		if inherits || err != nil {
 			again = time.Now().Add(retryDelay)
 		}

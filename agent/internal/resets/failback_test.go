@@ -302,7 +302,7 @@ func TestFailbackWaitsUntilItIsSafe(t *testing.T) {
 					})
 					b.target("east")
 					b.wantOpen(time.Minute, "east", "west")
-					if got := strings.Join(b.failbacks.Problems(), ""); strings.Contains(got, "no sock_diag") != (b.failure != nil) {
+					if got := strings.Join(b.failbacks.Problems().Messages(), ""); strings.Contains(got, "no sock_diag") != (b.failure != nil) {
 						b.Errorf("the problems are %q", got)
 					}
 
@@ -318,7 +318,7 @@ func TestFailbackWaitsUntilItIsSafe(t *testing.T) {
 						b.failure = nil
 					})
 					b.wantOpen(minRepeatInterval+time.Second, open...)
-					if got := b.failbacks.Problems(); recovers && len(got) > 0 {
+					if got := b.failbacks.Problems().Messages(); recovers && len(got) > 0 {
 						b.Errorf("the problems are still %q", got)
 					}
 				})
@@ -363,7 +363,7 @@ func TestProxysFailureIsReportedUntilItEnds(t *testing.T) {
 		b.target("east")
 		for range 100 {
 			b.wantOpen(sweepAgain/2, "east")
-			if got := b.failbacks.Problems(); len(got) != 1 || !strings.Contains(got[0], "404") {
+			if got := b.failbacks.Problems().Messages(); len(got) != 1 || !strings.Contains(got[0], "404") {
 				b.Fatalf("the problems are %q", got)
 			}
 		}

@@ -11,6 +11,7 @@ import (
 
 	"causeway/clustermesh/table"
 	"causeway/identity"
+	"causeway/internal/problem"
 	"causeway/internal/wait"
 	"causeway/lb"
 	"causeway/lb/l7/state"
@@ -48,7 +49,7 @@ func (s *sweeps) next(poll time.Time) time.Time {
 // be called again.
 func (f *Failbacks) sweep(ctx context.Context, read statedb.ReadTxn) (again time.Time) {
 	if len(f.due) == 0 {
-		f.setProblems(nil)
+		f.problems.Set()
 		return time.Time{}
 	}
 	now := time.Now()
@@ -84,7 +85,7 @@ func (f *Failbacks) sweep(ctx context.Context, read statedb.ReadTxn) (again time
 			f.cfg.Log.Error("failed to reset connections to a standby; will retry", "error", err)
 		}
 	}
-	f.setProblems(f.failures())
+	f.problems.Set(f.failures()...)
 	return f.schedule(time.Now())
 }
 
@@ -247,15 +248,15 @@ func (f *Failbacks) record(ports []*strictPort, sockets, external, proxied int) 
 }
 
 // failures returns the problems of the sweeps that have failed and are still to be done.
-func (f *Failbacks) failures() (problems []string) {
+func (f *Failbacks) failures() (problems problem.List) {
 	for p := range f.due {
 		for _, s := range []sweeps{p.kernel, p.proxies} {
 			if s.left > 0 && s.failure != nil {
-				problems = append(problems, "an active-passive Service may have two writers, because connections to "+
-					"its standby could not be reset: "+s.failure.Error())
+				problems = append(problems, problem.New(problem.Datapath,
+					"an active-passive Service may have two writers, because connections to its standby could "+
+						"not be reset: %v", s.failure))
 			}
 		}
 	}
-	slices.Sort(problems)
-	return slices.Compact(problems)
+	return problems.Sorted()
 }

@@ -135,7 +135,7 @@ func (r *Resets) step(ctx context.Context, read statedb.ReadTxn, now time.Time) 
 	}
 	if len(r.outages) == 0 {
 		r.repeatAt = time.Time{}
-		r.setProblems(nil)
+		r.problems.Set()
 		return time.Time{}
 	}
 	// Never in the past, or a slow sweep would look like a suspension.

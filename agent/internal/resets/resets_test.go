@@ -340,7 +340,7 @@ func TestFailedSweepIsReportedAndRetried(t *testing.T) {
 		b.locked(func() { b.failure = errors.New("no sock_diag") })
 		b.set(identity.NodeDead)
 		time.Sleep(11 * time.Second)
-		if got := b.resets.Problems(); len(got) != 1 || !strings.Contains(got[0], "no sock_diag") {
+		if got := b.resets.Problems().Messages(); len(got) != 1 || !strings.Contains(got[0], "no sock_diag") {
 			b.Errorf("the problems are %q", got)
 		}
 		b.locked(func() { b.failure = nil })

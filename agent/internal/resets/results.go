@@ -1,6 +1,10 @@
 package resets
 
-import "sync"
+import (
+	"sync"
+
+	"causeway/internal/problem"
+)
 
 // Paths on which connections are reset, as labels of the metrics.
 const pathSocket, pathExternal, pathProxy = "socket", "external", "proxy"
@@ -9,7 +13,7 @@ const pathSocket, pathExternal, pathProxy = "socket", "external", "proxy"
 type results struct {
 	mu                         sync.Mutex
 	sockets, external, proxied uint64
-	problems                   []string
+	problems                   problem.Latest
 }
 
 // Counts returns the number of connections that were reset, by path.
@@ -28,14 +32,4 @@ func (r *results) count(sockets, external, proxied int) {
 }
 
 // Problems describes why the last sweep failed, while another is due.
-func (r *results) Problems() []string {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.problems
-}
-
-func (r *results) setProblems(problems []string) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.problems = problems
-}
+func (r *results) Problems() problem.List { return r.problems.Problems() }

@@ -8,6 +8,7 @@ import (
 	"github.com/cilium/statedb"
 
 	"causeway/clustermesh/table"
+	"causeway/internal/problem"
 	"causeway/lb"
 	"causeway/lb/l7/state"
 )
@@ -110,13 +111,14 @@ func (r *Resets) record(o *outage, sockets, external, proxied int) {
 }
 
 func (r *Resets) reportErrors(errs ...error) {
-	var problems []string
+	var problems problem.List
 	for _, err := range errs {
 		if err != nil {
 			r.cfg.Log.Error("failed to reset connections to dead backends; will retry", "error", err)
 			problems = append(problems,
-				"connections to dead backends may hang, because they could not be reset: "+err.Error())
+				problem.New(problem.Datapath,
+					"connections to dead backends may hang, because they could not be reset: %v", err))
 		}
 	}
-	r.setProblems(problems)
+	r.problems.Set(problems...)
 }

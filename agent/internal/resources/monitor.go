@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"causeway/internal/problem"
 	"causeway/observe/api"
 )
 
@@ -27,6 +28,8 @@ type Monitor struct {
 	mu      sync.Mutex
 	sources []func() []api.ResourceUsage
 	history map[string]*history
+	// problems dates those of the last call of Read.
+	problems problem.Latest
 }
 
 // history is a resource's latest run of losses.
@@ -48,7 +51,7 @@ func (m *Monitor) Add(source func() []api.ResourceUsage) {
 // Read calls the sources. It returns their resources sorted by name, and a problem
 // for each that has a recent loss or is nearly full. A loss dates from the call
 // that first sees it, so call Read periodically.
-func (m *Monitor) Read(now time.Time) (usage []api.ResourceUsage, problems []string) {
+func (m *Monitor) Read(now time.Time) (usage []api.ResourceUsage, problems problem.List) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	readings := m.collect()
@@ -64,7 +67,9 @@ func (m *Monitor) Read(now time.Time) (usage []api.ResourceUsage, problems []str
 			problems = append(problems, describe(u, "is nearly full"))
 		}
 	}
-	return usage, problems
+
+	m.problems.Set(problems...)
+	return usage, m.problems.Problems()
 }
 
 // collect merges readings of the same name into the fullest, with all their losses.
@@ -115,7 +120,7 @@ func fullness(u api.ResourceUsage) float64 {
 	return float64(u.Used) / float64(u.Capacity)
 }
 
-func describe(u api.ResourceUsage, state string) string {
+func describe(u api.ResourceUsage, state string) problem.Problem {
 	text := "the resource " + u.Name + " " + state
 	if u.Capacity > 0 {
 		text += fmt.Sprintf(", with %d of %d in use", u.Used, u.Capacity)
@@ -126,8 +131,10 @@ func describe(u api.ResourceUsage, state string) string {
 			text += fmt.Sprintf(" with %d", u.HeaviestUsed)
 		}
 	}
+
+	p := problem.New(problem.ResourceExhausted, "%s", text)
 	if k, ok := kinds[u.Name]; ok {
-		text += "; at the limit, " + k.effect + ": " + k.advice
+		p = problem.New(problem.ResourceExhausted, "%s; at the limit, %s", text, k.effect).Fix("%s", k.advice)
 	}
-	return text
+	return p.About(problem.Object, u.Name)
 }

@@ -38,7 +38,7 @@ func TestProblems(t *testing.T) {
 		reading.Name = "identities"
 		reading.Capacity = 100
 		_, problems := m.Read(now)
-		if got := strings.Join(problems, "\n"); !strings.Contains(got, step.want) || (step.want == "" && got != "") {
+		if got := strings.Join(problems.Messages(), "\n"); !strings.Contains(got, step.want) || (step.want == "" && got != "") {
 			t.Errorf("%s: got %q, want %q", step.what, got, step.want)
 		}
 	}

@@ -3,7 +3,6 @@ package server
 import (
 	"errors"
 	"log/slog"
-	"net/http"
 	"net/netip"
 	"testing"
 	"testing/synctest"
@@ -12,12 +11,14 @@ import (
 	"github.com/cilium/statedb"
 
 	"causeway/agent/internal/peers"
+	"causeway/agent/internal/problems"
 	"causeway/clustermesh"
 	"causeway/clustermesh/gossip"
 	"causeway/clustermesh/table"
 	"causeway/clustermesh/table/tabletest"
 	"causeway/identity"
-	"causeway/internal/helmvalues"
+	"causeway/internal/problem"
+	"causeway/k8s/etcdkeeper/plan"
 	"causeway/kvstore"
 	"causeway/kvstore/etcd"
 	"causeway/observe/api"
@@ -46,13 +47,11 @@ type faultyNode struct {
 	t *testing.T
 	*Server
 	// began is when the fault began.
-	began      time.Time
-	store      *reportedStore
-	west       api.Peer
-	overview   gossip.Overview
-	encryption []string
-	l7         []string
-	failovers  []string
+	began    time.Time
+	store    *reportedStore
+	west     api.Peer
+	overview gossip.Overview
+	checks   *problems.Table
 }
 
 // reportedStore is an etcd with a made-up status.
@@ -65,31 +64,31 @@ func (s *reportedStore) Status() kvstore.Status { return s.status }
 
 // faultyComponents reads what a fault has changed in a node.
 type faultyComponents struct {
-	fakeComponents
+	Gossip
 	Peers
 	n *faultyNode
 }
 
 func (c faultyComponents) List() []api.Peer          { return []api.Peer{c.n.west} }
 func (c faultyComponents) Overview() gossip.Overview { return c.n.overview }
-func (c faultyComponents) Failovers() []string       { return c.n.failovers }
-
-func (c faultyComponents) Summary() (api.L7Summary, []string) { return api.L7Summary{}, c.n.l7 }
-
-func (c faultyComponents) State(statedb.ReadTxn) api.Encryption {
-	return api.Encryption{Problems: c.n.encryption}
-}
 
 func newFaultyNode(t *testing.T) *faultyNode {
 	n := &faultyNode{t: t, Server: newIdleServer(t), began: time.Now().UTC().Add(-3 * time.Minute)}
-	n.ProblemsByID = nil
 	n.syncEtcd()
+
+	n.checks = problems.NewTable()
+	n.checks.RegisterRules(n.Tables, n.Refusals)
+	n.checks.RegisterSection(problems.Stores, func(s *api.Status) problem.List { return n.Channels.Section(s, n.Refusals) })
+	n.checks.RegisterSection(problems.Encryption, func(s *api.Status) problem.List {
+		s.Encryption.Nodes = map[identity.TunnelMode]int{}
+		return nil
+	})
+	n.Problems = n.checks
 
 	n.west = api.Peer{
 		Name: "west", ID: 2, State: "connected", Why: []string{}, Since: n.began.Add(-time.Hour),
 		Control: api.Plane{OK: true}, Gossip: api.Plane{OK: true},
 	}
-	n.overview.Subjects = map[string]gossip.Subject{}
 	n.overview.Clusters = []identity.Reach{{Cluster: "west", State: identity.Reachable}}
 	for _, cluster := range []string{"east", "west"} {
 		for _, node := range []string{"node1", "node2"} {
@@ -100,12 +99,8 @@ func newFaultyNode(t *testing.T) *faultyNode {
 	components := faultyComponents{n: n}
 	n.Gossip = components
 	n.Peers = components
-	n.Encryption = components
-	n.L7 = components
 	return n
 }
-
-func (n *faultyNode) handler() http.Handler { return helmvalues.Handler(newHandler(n.Server)) }
 
 func (n *faultyNode) syncEtcd() {
 	store := etcd.NewMemory()
@@ -139,24 +134,17 @@ func (n *faultyNode) setWest(state identity.ReachState) {
 	tabletest.Put(n.t, n.Tables, n.Tables.Reaches, n.overview.Clusters[0])
 }
 
-func (n *faultyNode) reportByGossip(message string, subject gossip.Subject) {
-	subject.Since = n.began
-	n.overview.Problems = append(n.overview.Problems, message)
-	n.overview.Subjects[message] = subject
-	n.ProblemsByID = func(yield func(string, string) bool) {
-		for _, message := range n.overview.Problems {
-			yield(api.ProblemGossip, message)
-		}
-	}
+func (n *faultyNode) reportByGossip(detail, cluster, code string) {
+	n.report(problem.New(problem.Gossip, "%s", detail).Reaching(cluster).WithCode(code).Began(n.began))
 }
 
-// report adds the problems of features, as pairs of an ID and a message.
-func (n *faultyNode) report(pairs ...[2]string) {
-	n.ProblemsByID = func(yield func(string, string) bool) {
-		for _, pair := range pairs {
-			yield(pair[0], pair[1])
-		}
-	}
+// report adds the problems of a feature.
+func (n *faultyNode) report(found ...problem.Problem) {
+	n.checks.Register(func() problem.List { return found })
+}
+
+func (n *faultyNode) reportAt(place problems.Place, found problem.Problem) {
+	n.checks.RegisterAt(place, func() problem.List { return problem.List{found} })
 }
 
 func (n *faultyNode) powerOffWest() {
@@ -169,20 +157,20 @@ func (n *faultyNode) powerOffWest() {
 			Cause: "no port responds",
 		}}
 	}
-	n.reportByGossip("cluster west is unreachable: 2 of 2; its backends get no new connections", gossip.Subject{Cluster: "west"})
+	n.reportByGossip("cluster west is unreachable: 2 of 2; its backends get no new connections", "west", problem.CodeClusterDown)
 }
 
 func (n *faultyNode) stopAgentsOfWest() {
 	n.setWest(identity.ReachControlPlaneDown)
 	n.disconnectWest("gossip: west is control-plane-down")
-	n.reportByGossip("cluster west: no agent responds, so its backends stay in service", gossip.Subject{Cluster: "west", AgentsOnly: true})
+	n.reportByGossip("cluster west: no agent responds, so its backends stay in service", "west", problem.CodeAgentDown)
 }
 
 // killNode2 kills the node that has the only backend of a Service.
 func (n *faultyNode) killNode2() {
 	n.overview.Nodes[1].State = identity.NodeDead
 	n.overview.Nodes[1].Since = n.began
-	n.reportByGossip("node east/node2 is dead: no ack; its backends get no new connections", gossip.Subject{Cluster: "east", Node: "node2"})
+	n.reportByGossip("node east/node2 is dead: no ack; its backends get no new connections", "east", problem.CodeNodeDown)
 
 	dead := tabletest.Dead("east", "node2", true)
 	dead.Since = n.began
@@ -205,15 +193,20 @@ func (n *faultyNode) loseEtcd() {
 // stopEtcd also has what the peer, the exporter and the controller report then.
 func (n *faultyNode) stopEtcd() {
 	n.loseEtcd()
-	n.west.In = api.Path{Known: true, Problem: "reported by west/node1: etcd of cluster east: connection refused"}
+	n.west.In = api.Path{
+		Known: true, Code: api.CodeEtcdUnreadable, Problem: "reported by west/node1: etcd of cluster east: connection refused",
+	}
 	n.disconnectWest(n.west.In.Problem)
 	n.report(
-		[2]string{api.ProblemExport, "some services could not be exported: etcd unavailable: connection refused"},
-		[2]string{api.ProblemListen, "the port is taken"})
-	n.EtcdMembers = func() (problems, changes []string) {
-		return []string{"etcd has no quorum: etcd-1 is pending", "the controller cannot change etcd: denied"},
-			[]string{"etcd-2 is joining"}
-	}
+		problem.New(problem.Export, "some services could not be exported: etcd unavailable: connection refused").
+			Because(problem.EtcdDown("east")),
+		problem.New(problem.Listen, "the port is taken"))
+	n.checks.RegisterSection(problems.EtcdMembers, func(s *api.Status) problem.List {
+		return problems.OfEtcdMembers(s, plan.Report{
+			NoQuorum: "etcd has no quorum: etcd-1 is pending", Changes: []string{"etcd-2 is joining"},
+			Problems: []string{"the controller cannot change etcd: denied"},
+		})
+	})
 }
 
 func (n *faultyNode) degrade() {
@@ -232,16 +225,14 @@ func (n *faultyNode) degrade() {
 		}
 	}
 
-	n.failovers = []string{"service default/shop: west fails most requests"}
-	n.Impairments = append(n.Impairments,
-		func() (string, []string) { return api.ProblemWireGuardUnsafe, []string{"the device may stall"} },
-		func() (string, []string) { return api.ProblemNotFIPS, []string{"this node is in FIPS mode"} })
-	n.Limitations = func() []api.Problem {
-		return []api.Problem{{ID: api.ProblemClientIPPreserved, Message: "a load balancer preserves client IPs"}}
-	}
-	n.Acknowledged = []string{api.ProblemClientIPPreserved}
-	n.NotForwarded = func() []string { return []string{"this node cannot run a forwarder"} }
-	n.Unresolved = func() []string { return []string{"pods get NXDOMAIN for shop"} }
+	n.report(
+		problem.New(problem.WireGuardUnsafe, "the device may stall").Degrading(),
+		problem.New(problem.NotFIPS, "this node is in FIPS mode"))
+	n.reportAt(problems.Proxies, problem.New(problem.ClusterFailing, "service default/shop: west fails most requests").Degrading())
+	n.reportAt(problems.Limitations, problem.New(problem.ClientIPPreserved, "a load balancer preserves client IPs"))
+	n.reportAt(problems.Forwarders, problem.New(problem.Export, "this node cannot run a forwarder").Degrading())
+	n.reportAt(problems.Names, problem.New(problem.Unresolved, "pods get NXDOMAIN for shop").Degrading())
+	n.checks.Acknowledge([]string{problem.ClientIPPreserved})
 }
 
 func (n *faultyNode) fillMaps() {
@@ -255,15 +246,14 @@ func (n *faultyNode) breakFeatures() {
 	n.fillMaps()
 	n.disconnectWest("clock: cluster west is 5m0s ahead of this node")
 	n.Transit = func() transit.Status { return transit.Status{Error: "the port is in use"} }
-	n.Resources = func() ([]api.ResourceUsage, []string) { return nil, []string{"the resource conntrack is nearly full"} }
-	n.encryption = []string{"packets to west/node2 are dropped"}
-	n.l7 = []string{"the L7 proxy does not run"}
-	n.CodedProblems = append(n.CodedProblems, func() []api.Problem {
-		return []api.Problem{{ID: api.ProblemDatapath, Code: api.CodeForwardDropIPv4, Message: "FORWARD drops packets"}}
-	})
-	n.report([2]string{api.ProblemStateDir, "the disk is full"}, [2]string{api.ProblemPolicy, "a policy is too large"})
-	n.Impairments = append(n.Impairments,
-		func() (string, []string) { return api.ProblemDatapath, []string{"an interface is not served"} })
+	n.report(
+		problem.New(problem.Datapath, "an interface is not served").Degrading(),
+		problem.New(problem.StateDir, "the disk is full"),
+		problem.New(problem.Policy, "a policy is too large"))
+	n.reportAt(problems.Resources, problem.New(problem.ResourceExhausted, "the resource conntrack is nearly full"))
+	n.reportAt(problems.Encryption, problem.New(problem.Encryption, "packets to west/node2 are dropped"))
+	n.reportAt(problems.Proxies, problem.New(problem.L7Proxy, "the L7 proxy does not run"))
+	n.reportAt(problems.Network, problem.New(problem.Datapath, "FORWARD drops packets").WithCode(problem.CodeForwardDropIPv4))
 	n.Refusals.Add("west", "nodes/node9", errors.New("its address is taken"))
 
 	txn := n.Tables.DB.WriteTxn(n.Tables.Addresses)

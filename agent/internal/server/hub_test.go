@@ -25,7 +25,7 @@ func TestPeerBehindAHubInStatus(t *testing.T) {
 		t.Errorf("south is %s: %q", south.State, south.Why)
 	}
 	// The connections with the hub report their own transports.
-	addTransitProblems(&s)
+	s = statusWithTransit(t, links)
 	if len(s.Problems)+len(s.Degraded) > 0 {
 		t.Errorf("problems %q, degraded %q", s.Problems, s.Degraded)
 	}

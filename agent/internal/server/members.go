@@ -65,28 +65,6 @@ func howLost(txn statedb.ReadTxn, tables *table.Tables, name identity.NodeName) 
 	return ""
 }
 
-// addGossipSubjects gives the problems about failed nodes and clusters their cluster and age.
-func addGossipSubjects(problems []api.Problem, subjects map[string]gossip.Subject) {
-	for i := range problems {
-		p := &problems[i]
-		subject, known := subjects[p.Message]
-		if !known {
-			continue
-		}
-
-		p.Cluster = subject.Cluster
-		p.Since = subject.Since
-		switch {
-		case subject.AgentsOnly:
-			p.Code = api.CodeAgentDown
-		case subject.Node == "":
-			p.Code = api.CodeClusterDown
-		default:
-			p.Code = api.CodeNodeDown
-		}
-	}
-}
-
 func pool(p gossip.PoolView, self identity.NodeName) api.Pool {
 	out := api.Pool{
 		Name: p.Name, Label: p.Label, Health: p.Health, Members: []api.Member{},

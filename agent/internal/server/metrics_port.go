@@ -7,9 +7,10 @@ import (
 	"net"
 	"net/http"
 	"net/netip"
-	"sync"
 	"syscall"
 	"time"
+
+	"causeway/internal/problem"
 )
 
 // metricsTimeout limits reading a scrape request and writing its response.
@@ -25,8 +26,7 @@ type MetricsPort struct {
 	address  string
 	listener net.Listener
 
-	mu      sync.Mutex
-	problem string
+	failure problem.Failure
 }
 
 // OpenMetrics opens the metrics port. An empty address disables it.
@@ -45,23 +45,15 @@ func (p *MetricsPort) open() (err error) {
 	if p.listener, err = net.Listen("tcp", p.address); err != nil {
 		err = fmt.Errorf("metrics.listen: %w: choose another port, or stop the process that uses it", err)
 	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.problem = ""
-	if err != nil {
-		p.problem = err.Error()
-	}
+	p.failure.Set(err)
 	return err
 }
 
 // Problems explains why the metrics port is unavailable, if it is.
-func (p *MetricsPort) Problems() []string {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.problem == "" {
-		return nil
-	}
-	return []string{p.problem}
+func (p *MetricsPort) Problems() problem.List {
+	return p.failure.Report(func(err error) problem.Problem {
+		return problem.New(problem.Listen, "%v", err).About(problem.Object, "metrics.listen")
+	})
 }
 
 // Close closes a port that is not being served.

@@ -168,7 +168,7 @@ func TestMetricsAreServedWhereConfigured(t *testing.T) {
 	at := first.listener.Addr().String()
 	// A port conflict is a problem only while the other program holds the port.
 	p, err := OpenMetrics(at)
-	if err != nil || len(p.Problems()) != 1 || !strings.Contains(p.Problems()[0], "metrics.listen") {
+	if err != nil || len(p.Problems()) != 1 || !strings.Contains(p.Problems()[0].Message(), "metrics.listen") {
 		t.Errorf("a port that is taken: %v, %q", err, p.Problems())
 	}
 	first.Close()

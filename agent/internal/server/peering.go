@@ -14,7 +14,7 @@ func (s *Server) handlePeering(mux *http.ServeMux) {
 	mux.HandleFunc("POST "+api.PathCerts, s.rotateCerts)
 	caholder.Routes{Peering: s.Peering, Store: s.Store, Now: s.Now, Elsewhere: s.CAHolder, Problems: func() []string {
 		_, problems := s.Channels.Own().State(s.Refusals, s.started)
-		return problems
+		return problems.Messages()
 	}, SetPath: s.SetPath, SetRelay: s.SetRelay, EditScope: s.EditScope, Access: s.Access}.Handle(mux)
 	if s.PeerVisible != nil {
 		mux.HandleFunc("GET "+api.PathPeers+"/{name}"+api.PathPeerVisible, s.peerVisible)

@@ -11,15 +11,6 @@ var (
 		"1 if traffic does not suffer when the resource is full, as with a cache.", "resource")
 )
 
-func (s *Server) addResources(out *api.Status) {
-	if s.Resources == nil {
-		return
-	}
-	var problems []string
-	out.Resources, problems = s.Resources()
-	out.AddProblems(api.ProblemResourceExhausted, problems...)
-}
-
 func (e emitter) resources(usage []api.ResourceUsage) {
 	for _, u := range usage {
 		e.gauge(metricResourceUsed, float64(u.Used), u.Name)

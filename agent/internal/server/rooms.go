@@ -2,7 +2,6 @@ package server
 
 import (
 	"context"
-	"iter"
 	"net/http"
 	"time"
 
@@ -17,6 +16,7 @@ import (
 	"causeway/datapath"
 	"causeway/identity"
 	"causeway/identity/pki"
+	"causeway/internal/problem"
 	"causeway/internal/scope"
 	"causeway/lb"
 	"causeway/observe/api"
@@ -39,11 +39,8 @@ type Rooms struct {
 	Tables   *table.Tables
 	Refusals *table.Refusals
 	Channels *peers.Channels
-	// ProblemsByID yields the ID and message of each problem that no row status
-	// reflects. It may be nil.
-	ProblemsByID iter.Seq2[string, string]
-	// Impairments return the ID and messages of problems that only degrade the node.
-	Impairments []func() (id string, messages []string)
+	// Problems adds the node's problems to a status, with the state that its checks examine.
+	Problems interface{ Report(*api.Status) }
 
 	Datapath   Datapath
 	Encryption Encryption
@@ -62,22 +59,12 @@ type Rooms struct {
 		PeerReturned(peer string) time.Time
 	}
 	QueryHistory func(context.Context, api.HistoryQuery) (*api.History, error)
-	// Unresolved describes the Services' names that pods fail to resolve, and
-	// Unexportable is clustermesh.Exporter.Unexportable. Either may be nil.
-	Unresolved   func() []string
+	// Unexportable is clustermesh.Exporter.Unexportable. It may be nil.
 	Unexportable func(statedb.ReadTxn, lb.Name) error
 	// MistakeFinder returns a function that checks a Service's annotations. It may be nil.
 	MistakeFinder func(statedb.ReadTxn) func([]lb.Service) []lb.Mistake
-	// CodedProblems return the problems that have a code.
-	CodedProblems []func() []api.Problem
-	// Limitations returns the api.Limitations that apply, and may be nil. Acknowledged has
-	// the IDs of those that do not degrade the node.
-	Limitations  func() []api.Problem
-	Acknowledged []string
-	// NotForwarded describes the external backends that peers cannot use. It may be nil.
-	NotForwarded func() []string
-	// ImportProblems returns the messages of api.ProblemImport. It may be nil.
-	ImportProblems func() []string
+	// ImportProblems returns those with the ID problem.Import. It may be nil.
+	ImportProblems func() problem.List
 	// FormerPeers returns api.Status.FormerPeers.
 	FormerPeers func() []string
 	// Pods registers its own handlers for this node's pods.
@@ -97,10 +84,7 @@ type Rooms struct {
 	// NodeRelay serves api.PathAtNode. It may be nil.
 	NodeRelay interface{ Handle(*http.ServeMux) }
 	// HostServices serves "clustermesh service expose". It may be nil.
-	HostServices interface {
-		Handle(*http.ServeMux)
-		Problems() []string
-	}
+	HostServices interface{ Handle(*http.ServeMux) }
 	// GlobalDNS returns what "global-dns list" shows. It may be nil.
 	GlobalDNS func() api.GlobalDNS
 	// Gateways register the handlers of "clustermesh gateway".
@@ -149,8 +133,6 @@ type Rooms struct {
 	MapUsage func() []api.MapUsage
 	// LacksMaglev returns api.Frontend.MaglevFull, and may be nil.
 	LacksMaglev func(lb.PortKey) bool
-	// Resources, if set, returns Status.Resources and their problems.
-	Resources func() ([]api.ResourceUsage, []string)
 	// Companions, if set, returns Status.Companions.
 	Companions func() []api.Companion
 	// RecentLog returns the tail of the agent's log.
@@ -174,16 +156,11 @@ type Rooms struct {
 	// without any.
 	DNSDelegation interface {
 		Check(context.Context) []api.DNSDelegation
-		// AddTo adds the last results, with their problems.
-		AddTo(*api.Status)
 	}
 	// Routing may be nil. Its channel is closed when a node's entry changes.
 	Routing func() (*api.Routing, <-chan struct{})
 	// BigTCP may be nil.
 	BigTCP func() api.BigTCP
-	// EtcdMembers returns the controller's report on the local etcd: problems, and the
-	// members that are pending, moving or joining. It may be nil.
-	EtcdMembers func() (problems, changes []string)
 	// Announcements may be nil.
 	Announcements func() []api.Announcement
 	// Repairs counts objects restored after external removal.
@@ -263,10 +240,7 @@ type Services interface {
 
 // L7 reports on L7 load balancing and registers its own handlers.
 type L7 interface {
-	Summary() (api.L7Summary, []string)
 	// Shares reports how the pods' proxy, or the gateway's, divides requests.
 	Shares(gateway bool) map[lb.PortKey]*api.Serving
-	// Failovers describes the Services whose requests a cluster fails.
-	Failovers() []string
 	Handle(mux *http.ServeMux)
 }

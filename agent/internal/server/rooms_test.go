@@ -7,7 +7,6 @@ import (
 	"encoding/json"
 	"io"
 	"log/slog"
-	"maps"
 	"net/http"
 	"net/http/httptest"
 	"net/netip"
@@ -20,12 +19,14 @@ import (
 	dto "github.com/prometheus/client_model/go"
 
 	"causeway/agent/internal/peers"
+	"causeway/agent/internal/problems"
 	"causeway/clustermesh"
 	"causeway/clustermesh/gossip"
 	"causeway/clustermesh/table"
 	"causeway/clustermesh/table/tabletest"
 	"causeway/datapath"
 	"causeway/identity"
+	"causeway/internal/problem"
 	"causeway/kvstore/etcd"
 	"causeway/lb"
 	"causeway/observe/api"
@@ -43,8 +44,6 @@ func (fakeComponents) ListFrontends() ([]datapath.FrontendEntry, error) { return
 func (fakeComponents) State(statedb.ReadTxn) api.Encryption             { return api.Encryption{} }
 func (fakeComponents) Overview() gossip.Overview                        { return gossip.Overview{} }
 func (fakeComponents) Shares(bool) map[lb.PortKey]*api.Serving          { return nil }
-func (fakeComponents) Summary() (api.L7Summary, []string)               { return api.L7Summary{}, nil }
-func (fakeComponents) Failovers() []string                              { return nil }
 func (fakeComponents) Handle(*http.ServeMux)                            {}
 func (fakeComponents) Delete(context.Context, lb.Name) error {
 	return api.Missing("there is no such service")
@@ -74,11 +73,19 @@ func newIdleServer(t *testing.T) *Server {
 			Cluster: "east", ID: 1, Self: node.NodeName(), Store: store, Tables: tables, Refusals: refusals,
 			Log: slog.New(slog.DiscardHandler),
 		})}
+	channels := peers.NewChannels(own)
+
+	checks := problems.NewTable()
+	checks.RegisterRules(tables, refusals)
+	checks.RegisterSection(problems.Stores, func(s *api.Status) problem.List { return channels.Section(s, refusals) })
+	checks.Register(func() problem.List {
+		return problem.List{problem.New(problem.Listen, "the port is taken"), problem.New(problem.Other, "the roof leaks")}
+	})
+
 	return New(Rooms{
 		Node: node, Version: "1", Config: map[string]string{"socket": "here"}, Now: time.Now,
-		Tables: tables, Refusals: refusals, Channels: peers.NewChannels(own),
-		ProblemsByID: maps.All(map[string]string{api.ProblemListen: "the port is taken", "": "the roof leaks"}),
-		Datapath:     fakeComponents{}, Encryption: fakeComponents{}, Gossip: fakeComponents{}, Peers: noPeers{},
+		Tables: tables, Refusals: refusals, Channels: channels, Problems: checks,
+		Datapath: fakeComponents{}, Encryption: fakeComponents{}, Gossip: fakeComponents{}, Peers: noPeers{},
 		Certs: noCerts{}, Pods: fakeComponents{}, Services: fakeComponents{}, L7: fakeComponents{},
 		Kubernetes: func() *api.Kubernetes { return nil }, Exporter: func() *api.Exporter { return nil },
 		Repairs:        func() map[string]uint64 { return nil },
@@ -114,9 +121,9 @@ func TestStatusSaysWhatEachRoomSays(t *testing.T) {
 			t.Errorf("problem %d is %q, but its details are %+v", i, status.Problems[i], p)
 		}
 	}
-	if len(ids) != len(status.Problems) || ids[status.Problems[0]] != api.ProblemEtcd ||
-		ids["the port is taken"] != api.ProblemListen ||
-		ids["the roof leaks"] != api.ProblemOther {
+	if len(ids) != len(status.Problems) || ids[status.Problems[0]] != problem.Etcd ||
+		ids["the port is taken"] != problem.Listen ||
+		ids["the roof leaks"] != problem.Other {
 		t.Errorf("the IDs are %q", ids)
 	}
 	// Empty lists are encoded as [], not null, so that clients can iterate over

@@ -32,7 +32,7 @@ func TestStatusKeepsItsSavedFields(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				n := newFaultyNode(t)
 				inject(n)
-				_, body = get(t, n.handler(), "GET", api.PathStatus)
+				_, body = get(t, newHandler(n.Server), "GET", api.PathStatus)
 			})
 			body = inUTC(body)
 

@@ -20,7 +20,6 @@ import (
 
 	"github.com/cilium/statedb"
 
-	"causeway/internal/helmvalues"
 	"causeway/lb"
 	"causeway/observe/api"
 	"causeway/observe/overview"
@@ -38,8 +37,6 @@ const watchBatchInterval = 100 * time.Millisecond
 type Server struct {
 	Rooms
 	started time.Time
-	// problemAges and peerAges date what has no time of its own.
-	problemAges, peerAges ages
 }
 
 // New returns a Server whose uptime starts now.
@@ -47,7 +44,7 @@ func New(rooms Rooms) *Server { return &Server{Rooms: rooms, started: time.Now()
 
 // Serve serves the API on listener until ctx is done.
 func (s *Server) Serve(ctx context.Context, listener net.Listener) error {
-	return serve(ctx, listener, helmvalues.Handler(newHandler(s)))
+	return serve(ctx, listener, newHandler(s))
 }
 
 func newHandler(s *Server) http.Handler {

@@ -3,27 +3,18 @@ package server
 import (
 	"cmp"
 	"fmt"
-	"math"
 	"net/netip"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/cilium/statedb"
 
-	"causeway/agent/internal/services"
-	"causeway/clustermesh/peering"
 	"causeway/clustermesh/table"
-	"causeway/datapath"
 	"causeway/identity"
 	"causeway/lb"
 	"causeway/observe/api"
 	"causeway/tunnel"
 )
-
-// maxPendingTime is how long a row may stay pending before it is reported as a
-// problem.
-const maxPendingTime = 20 * time.Second
 
 func (s *Server) read() statedb.ReadTxn { return s.Tables.DB.ReadTxn() }
 
@@ -37,11 +28,12 @@ func (s *Server) status() (api.Status, []<-chan struct{}, error) {
 		Datapath: api.Datapath{
 			Attach: s.Datapath.Attach(), Device: cmp.Or(s.Device, tunnel.DefaultName), PodMTU: s.Node.MTU,
 		},
-		Gossip: s.membersOf(overview),
-		Tables: map[string]api.Table{},
+		Gossip:      s.membersOf(overview),
+		Unreachable: s.unreachable(overview),
 	}
-	out.AddProblems(api.ProblemUnsupported, unsupportedNodes(txn, s.Tables)...)
-	s.addUnreachable(&out, overview)
+	if s.PathCheck != nil {
+		out.PathCheck = s.PathCheck()
+	}
 	if self, ok := s.Tables.KnownNodes(txn).ByName(s.Node.NodeName()); ok && self.Numbered() {
 		out.NodeNumber, out.PodRanges = self.Number, self.Ranges.RealRanges()
 	}
@@ -72,275 +64,25 @@ func (s *Server) status() (api.Status, []<-chan struct{}, error) {
 	if s.Announcements != nil {
 		out.Announcements = s.Announcements()
 	}
-	drops, err := s.Datapath.Drops()
-	if err != nil {
-		out.AddProblems(api.ProblemDatapath, "cannot read the drop counters: "+err.Error())
+	if s.MapUsage != nil {
+		out.Maps = s.MapUsage()
 	}
-	for _, d := range drops {
-		if d.Reason != datapath.DropIPv6LinkLocal { // normal traffic when a link comes up
-			out.Datapath.Drops += d.Packets
-		}
-	}
-	for _, c := range s.Channels.All() {
-		state, problems := c.State(s.Refusals, s.started)
-		out.Stores = append(out.Stores, state)
-		if !c.Local {
-			problems = state.Findings // the rest are reported as the peer's problems
-		}
-		for _, message := range problems {
-			problem := api.Problem{ID: api.ProblemEtcd, Message: message, Cluster: c.Cluster}
-			if !state.Connected && !slices.Contains(state.Findings, message) {
-				problem.Since = state.LastContact
-			}
-			out.AddCoded(problem)
-		}
-	}
-	out.Transit = s.transit()
-	out.Peers = s.withStateAges(withTransit(s.Peers.List(), out.Transit))
-	addTransitProblems(&out)
-	for _, p := range out.Peers {
-		if p.State == string(peering.Left) {
-			continue // listed, but not a problem: the operator should disconnect it here too
-		}
-		for _, why := range p.Why {
-			why = briefly(&out, p, why)
-			out.AddCoded(api.Problem{
-				ID: api.ProblemPeer, Message: fmt.Sprintf("peer %s is %s: %s", p.Name, p.State, why),
-				Cluster: p.Name, Since: p.StateSince,
-			})
-		}
-	}
-	s.addMaps(&out)
-	s.addResources(&out)
 	if s.Companions != nil {
 		out.Companions = s.Companions()
-	}
-	out.AddProblems(api.ProblemNotApplied, s.countTables(txn, out.Tables)...)
-	encryption := s.Encryption.State(txn)
-	out.Encryption = api.EncryptionSummary{
-		Mode: encryption.Mode, Nodes: map[identity.TunnelMode]int{}, Rotating: encryption.Rotation != nil,
-	}
-	for _, d := range encryption.Devices {
-		out.Encryption.Kind = d.Kind
-	}
-	for _, n := range encryption.Nodes {
-		out.Encryption.Nodes[n.Mode]++
-	}
-	out.AddProblems(api.ProblemEncryption, encryption.Problems...)
-	var l7Problems []string
-	out.L7, l7Problems = s.L7.Summary()
-	out.AddProblems(api.ProblemL7Proxy, l7Problems...)
-	for _, message := range s.L7.Failovers() {
-		out.AddDegraded(api.ProblemClusterFailing, message)
-	}
-	s.componentProblems(&out)
-	addGossipSubjects(out.ProblemDetails, overview.Subjects)
-	if s.DNSDelegation != nil {
-		s.DNSDelegation.AddTo(&out)
-	}
-	s.addEtcdMembers(&out)
-	if s.HostServices != nil {
-		for _, message := range s.HostServices.Problems() {
-			out.AddDegraded(api.ProblemHostService, message)
-		}
-	}
-	out.AddCoded(failOpenProblems(txn, s.Tables)...)
-	out.AddProblems(api.ProblemIPFamily, ipFamilyProblems(txn, s.Tables, s.Node.Cluster)...)
-	entries := 0
-	for _, r := range s.Refusals.List() {
-		out.Refusals = append(out.Refusals, api.Refusal{
-			Cluster: r.Cluster, Key: r.Key, Reason: r.Reason, Count: r.Count, Last: r.Last,
-		})
-		if r.Key != services.RefusedApply { // a rejected apply changed nothing in the mesh
-			entries++
-		}
-	}
-	if entries > 0 {
-		out.AddProblems(api.ProblemRejected, fmt.Sprintf("%d entries were rejected: see clustermesh status --verbose",
-			entries))
 	}
 	for row := range s.Tables.Drains.All(txn) {
 		if row.Object.Drained {
 			out.Drained = append(out.Drained, row.Object)
 		}
 	}
-	out.OK = len(out.Problems) == 0
-	addDegraded(&out)
-	if s.Limitations != nil {
-		for _, p := range s.Limitations() {
-			out.AddLimitation(p, s.Acknowledged)
-		}
-	}
-	addServiceMistakes(&s.Rooms, txn, &out)
+	out.Transit = s.transit()
+	out.Peers = s.withStateAges(withTransit(s.Peers.List(), out.Transit))
+
+	// The checks come last, because some of them judge the state above.
+	s.Problems.Report(&out)
 	showImports(s.Tables, txn, &out)
 	s.addTroubledServices(&out)
-	s.problemAges.date(out.ProblemDetails, time.Now())
 	return out, nil, nil
-}
-
-// addEtcdMembers adds the controller's view of the local etcd. It is newer than this
-// agent's, and knows why a member is missing.
-func (s *Server) addEtcdMembers(out *api.Status) {
-	if s.EtcdMembers == nil {
-		return
-	}
-	problems, changes := s.EtcdMembers()
-	out.AddProblems(api.ProblemEtcd, problems...)
-	for _, change := range changes {
-		out.AddDegraded(api.ProblemEtcdMember, fmt.Sprintf("etcd of cluster %s: %s", out.Cluster, change))
-	}
-	for i := range out.Stores {
-		if out.Stores[i].Local && len(changes) > 0 {
-			out.Stores[i].Degraded = ""
-		}
-	}
-}
-
-// componentProblems adds the problems that components have registered.
-func (s *Server) componentProblems(out *api.Status) {
-	for _, problems := range s.CodedProblems {
-		out.AddCoded(problems()...)
-	}
-	if s.ProblemsByID != nil {
-		for id, message := range s.ProblemsByID {
-			out.AddProblems(cmp.Or(id, api.ProblemOther), message)
-		}
-	}
-	for _, impairment := range s.Impairments {
-		id, messages := impairment()
-		for _, message := range messages {
-			if slices.Contains(api.Limitations(), id) {
-				out.AddLimitation(api.Problem{ID: id, Message: message}, s.Acknowledged)
-			} else {
-				out.AddDegraded(id, message)
-			}
-		}
-	}
-}
-
-// countTables counts the tables' rows, and describes those that are stuck or have
-// failed.
-func (s *Server) countTables(txn statedb.ReadTxn, into map[string]api.Table) []string {
-	t := s.Tables
-	var problems []string
-	problems = append(problems, countRows(txn, t.Nodes, into, false)...)
-	problems = append(problems, countRows(txn, t.Tunnels, into, true)...)
-	problems = append(problems, countRows(txn, t.Identities, into, false)...)
-	problems = append(problems, countRows(txn, t.Addresses, into, true)...)
-	problems = append(problems, countRows(txn, t.Endpoints, into, true)...)
-	problems = append(problems, countRows(txn, t.Services, into, false)...)
-	problems = append(problems, countRows(txn, t.Backends, into, false)...)
-	problems = append(problems, countRows(txn, t.Frontends, into, true)...)
-	problems = append(problems, countRows(txn, t.Targets, into, true)...)
-	problems = append(problems, countRows(txn, t.Routes, into, false)...)
-	problems = append(problems, countRows(txn, t.RoutedPorts, into, false)...)
-	problems = append(problems, countRows(txn, t.Gateways, into, false)...)
-	problems = append(problems, countRows(txn, t.GatewayListeners, into, false)...)
-	problems = append(problems, countRows(txn, t.GatewayRoutes, into, false)...)
-	problems = append(problems, countRows(txn, t.Liveness, into, false)...)
-	problems = append(problems, countRows(txn, t.Reaches, into, false)...)
-	problems = append(problems, countRows(txn, t.Peers, into, false)...)
-	problems = append(problems, countRows(txn, t.Publications, into, true)...)
-	return problems
-}
-
-// countRows counts one table's rows. Only a table with a target has pending or
-// failed rows.
-func countRows[T any](txn statedb.ReadTxn, rows table.Table[T], into map[string]api.Table, target bool) []string {
-	count := api.Table{Rows: rows.NumObjects(txn)}
-	into[rows.Name()] = count
-	if !target {
-		return nil
-	}
-	var first, stuck string
-	for row := range rows.Unapplied(txn) {
-		switch status := row.Status(); status.Kind {
-		case table.Pending:
-			count.Pending++
-			if stuck == "" && time.Since(status.At) > maxPendingTime {
-				stuck = rows.Key(row.Object)
-			}
-		case table.Failed:
-			count.Errors++
-			if first == "" {
-				first = rows.Key(row.Object) + ": " + status.Error
-			}
-		}
-	}
-	into[rows.Name()] = count
-	var problems []string
-	if stuck != "" {
-		problems = append(problems, fmt.Sprintf("%d of %d %s are waiting to be applied, %s for more than %s",
-			count.Pending, count.Rows, rows.Name(), stuck, maxPendingTime))
-	}
-	if count.Errors == 0 {
-		return problems
-	}
-	return append(problems, fmt.Sprintf("%d of %d %s could not be applied, including %s",
-		count.Errors, count.Rows, rows.Name(), first))
-}
-
-// failOpenProblems describes the services that fail open because all their backends
-// would be quarantined.
-func failOpenProblems(txn statedb.ReadTxn, tables *table.Tables) (problems []api.Problem) {
-	out := map[lb.PortKey]int{}
-	clusters := map[lb.PortKey]string{}
-	for t := range tables.QuarantinedTargets(txn) {
-		// The problem follows from a cluster's outage only if all backends are on its failed nodes.
-		cluster := t.Cluster
-		node, _, known := tables.Liveness.Get(txn, tables.Liveness.ByKey(t.Cluster+"/"+t.Node))
-		if (known && node.Object.Draining) || (out[t.Port] > 0 && clusters[t.Port] != cluster) {
-			cluster = ""
-		}
-		out[t.Port]++
-		clusters[t.Port] = cluster
-	}
-	for port, n := range out {
-		if countTargets(txn, tables, port, n+1) == n {
-			problems = append(problems, api.Problem{ID: api.ProblemFailOpen, Cluster: clusters[port], Message: fmt.Sprintf(
-				"service %s: all %d backends are on unresponsive or drained nodes, so all of them stay in service",
-				port, n)})
-		}
-	}
-	slices.SortFunc(problems, func(a, b api.Problem) int { return cmp.Compare(a.Message, b.Message) })
-	return problems
-}
-
-// countTargets counts a port's targets, up to limit.
-func countTargets(txn statedb.ReadTxn, tables *table.Tables, port lb.PortKey, limit int) (n int) {
-	for t := range tables.EachTargetOf(txn, port.Service) {
-		if t.Port == port {
-			n++
-			if n == limit {
-				break
-			}
-		}
-	}
-	return n
-}
-
-// ipFamilyProblems describes the local services' addresses that have no backend in
-// their IP family, although the other family has some. Connections to them are
-// refused while the service looks healthy. Other clusters report their own
-// addresses.
-func ipFamilyProblems(txn statedb.ReadTxn, tables *table.Tables, cluster string) (problems []string) {
-	for f := range tables.Frontends.Objects(txn) {
-		if f.Cluster != cluster || f.Outside || f.Redirect || countTargets(txn, tables, f.ServicePort, 1) > 0 {
-			continue
-		}
-		other := f.ServicePort
-		other.Family = lb.IPv4
-		if f.ServicePort.Family == lb.IPv4 {
-			other.Family = lb.IPv6
-		}
-		if n := countTargets(txn, tables, other, math.MaxInt); n > 0 {
-			problems = append(problems, fmt.Sprintf(
-				"service %s: connections to %s are refused because none of its %d backends has an %s address",
-				f.ServicePort.Service, f.FrontendKey, n, f.ServicePort.Family))
-		}
-	}
-	slices.Sort(problems)
-	return problems
 }
 
 func rowStatus(s table.Status) api.RowStatus {

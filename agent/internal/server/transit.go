@@ -3,7 +3,6 @@ package server
 import (
 	"cmp"
 	"fmt"
-	"strings"
 
 	"causeway/clustermesh/peering"
 	"causeway/identity"
@@ -65,42 +64,6 @@ func withTransit(peers []api.Peer, status *transit.Status) []api.Peer {
 		}
 	}
 	return peers
-}
-
-// addTransitProblems reports transit problems other than lost links, which are
-// reported for their peers.
-func addTransitProblems(s *api.Status) {
-	if s.Transit == nil {
-		return
-	}
-	if s.Transit.Error != "" {
-		s.AddProblems(api.ProblemTransit, "transit: "+s.Transit.Error)
-		return
-	}
-	var silent []string
-	for _, r := range s.Transit.Relays {
-		if !r.Up {
-			silent = append(silent, fmt.Sprintf("%s (%s)", r.Name, r.Address))
-		}
-	}
-	if len(silent) > 0 && len(s.Transit.Peers) > 0 {
-		s.AddDegraded(api.ProblemTransitDegraded, fmt.Sprintf("%d of %d transit nodes do not respond: %s",
-			len(silent), len(s.Transit.Relays), strings.Join(silent, ", ")))
-	}
-	for _, p := range s.Transit.Peers {
-		switch {
-		case p.AvoidsUDP():
-			s.AddDegraded(api.ProblemTransitDegraded,
-				fmt.Sprintf("traffic to cluster %s uses TCP: %s", p.Cluster, p.Error))
-		case p.Reason == transit.ReasonTCPDown:
-			s.AddDegraded(api.ProblemTransitDegraded, fmt.Sprintf(
-				"traffic to cluster %s uses UDP, which lost %.0f%% of packets, because no TCP link works",
-				p.Cluster, 100*p.UDPLoss))
-		case p.Up && p.Transport == transit.TCP && p.Error != "":
-			s.AddDegraded(api.ProblemTransitDegraded,
-				fmt.Sprintf("traffic to cluster %s uses TCP, which is slower than UDP: %s", p.Cluster, p.Error))
-		}
-	}
 }
 
 func (e emitter) transit(s *api.Status) {

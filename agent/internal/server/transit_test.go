@@ -5,6 +5,9 @@ import (
 	"strings"
 	"testing"
 
+	"causeway/agent/internal/problems"
+	"causeway/clustermesh/table"
+	"causeway/clustermesh/table/tabletest"
 	"causeway/identity"
 	"causeway/observe/api"
 	"causeway/tunnel/transit"
@@ -37,9 +40,18 @@ func TestTransitInStatus(t *testing.T) {
 		!strings.Contains(why[0], "203.0.113.1:443") {
 		t.Errorf("a lost link is explained as %q", why)
 	}
-	addTransitProblems(&s)
+	s = statusWithTransit(t, links)
 	if len(s.Problems) > 0 || len(s.Degraded) != 2 || !strings.Contains(s.Degraded[0], "node2") ||
 		!strings.Contains(s.Degraded[1], "slow uses TCP") {
 		t.Errorf("problems %q, degraded %q", s.Problems, s.Degraded)
 	}
+}
+
+// statusWithTransit returns the problems of the transit links, without those of the peers.
+func statusWithTransit(t *testing.T, links *transit.Status) api.Status {
+	checks := problems.NewTable()
+	checks.RegisterRules(tabletest.New(t), table.NewRefusals())
+	s := api.Status{Transit: links}
+	checks.Report(&s)
+	return s
 }

@@ -2,16 +2,12 @@ package server
 
 import (
 	"cmp"
-	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/cilium/statedb"
 	"golang.org/x/mod/semver"
 
-	"causeway/clustermesh/table"
 	"causeway/identity"
-	"causeway/internal/version"
 	"causeway/observe/api"
 )
 
@@ -59,35 +55,6 @@ func (t versionTally) behind() (groups []api.Behind) {
 		return cmp.Or(cmp.Compare(a.Cluster, b.Cluster), compareVersions(a.Version, b.Version))
 	})
 	return groups
-}
-
-// unsupportedNodes describes the live nodes that are too old for this agent, once for each
-// cluster and version. No feature checks for them by itself.
-func unsupportedNodes(txn statedb.ReadTxn, t *table.Tables) (problems []string) {
-	tally := versionTally{}
-	for n := range t.Nodes.Objects(txn) {
-		if n.IsSupported() {
-			continue
-		}
-
-		// A node whose agent is down still forwards packets.
-		liveness, _, known := t.Liveness.Get(txn, t.Liveness.ByKey(n.NodeName().String()))
-		if !known || liveness.Object.State != identity.NodeDead {
-			tally.add(n)
-		}
-	}
-
-	for _, group := range tally {
-		names := strings.Join(group.Nodes, ", ")
-		if more := group.Count - len(group.Nodes); more > 0 {
-			names += fmt.Sprintf(" and %d more", more)
-		}
-		err := version.Check(fmt.Sprintf("cluster %s (%s)", group.Cluster, names), group.Version)
-		problems = append(problems, err.Error()+"; until then, policies, access controls, boundaries and scopes "+
-			"may not be enforced there")
-	}
-	slices.Sort(problems)
-	return problems
 }
 
 func compareVersions(a, b string) int { return semver.Compare("v"+a, "v"+b) }

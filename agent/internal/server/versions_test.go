@@ -2,12 +2,9 @@ package server
 
 import (
 	"fmt"
-	"strings"
 	"testing"
 
-	"causeway/clustermesh/table/tabletest"
 	"causeway/identity"
-	"causeway/internal/version"
 )
 
 func TestNodesBehind(t *testing.T) {
@@ -29,39 +26,5 @@ func TestNodesBehind(t *testing.T) {
 		"{west 0.10.0-dev 0.10.0 1 [dev]}]"
 	if got := fmt.Sprint(tally.behind()); got != want {
 		t.Errorf("got  %s\nwant %s", got, want)
-	}
-}
-
-func TestUnsupportedNodes(t *testing.T) {
-	tables := tabletest.New(t)
-	add := func(cluster, name, release string, state identity.LivenessState) {
-		tabletest.Put(t, tables, tables.Nodes, identity.Node{Cluster: cluster, Name: name, Release: release})
-		if state != "" {
-			tabletest.Put(t, tables, tables.Liveness, identity.Liveness{Cluster: cluster, Node: name, State: state})
-		}
-	}
-	add("east", "current", version.Current(), identity.NodeAlive)
-	add("east", "previous", version.Previous+"-dev", identity.NodeAlive)
-	add("east", "dead", "0.5.0", identity.NodeDead)
-	if got := unsupportedNodes(tables.DB.ReadTxn(), tables); len(got) != 0 {
-		t.Fatalf("without a live old node: %q", got)
-	}
-
-	add("east", "stopped", "0.5.0", identity.NodeAgentDown)
-	for i := range 5 {
-		add("west", fmt.Sprint("node", i), "", "")
-	}
-	got := unsupportedNodes(tables.DB.ReadTxn(), tables)
-	want := []string{
-		"cluster east (stopped) runs 0.5.0, ",
-		"cluster west (node0, node1, node2 and 2 more) runs a version before " + version.Previous,
-	}
-	if len(got) != len(want) {
-		t.Fatalf("got %q, want %q", got, want)
-	}
-	for i := range want {
-		if !strings.Contains(got[i], want[i]) || !strings.Contains(got[i], "install "+version.Previous+" there first") {
-			t.Errorf("got %q, want %q and what to install", got[i], want[i])
-		}
 	}
 }

@@ -16,6 +16,7 @@ import (
 	"sync"
 	"time"
 
+	"causeway/internal/problem"
 	"causeway/observe/api"
 
 	"causeway/clustermesh/reconcile"
@@ -38,7 +39,7 @@ type WireGuard interface {
 	Renew(node identity.NodeName, since time.Time)
 	Retry(cluster string)
 	Stalled(node identity.NodeName) bool
-	Warnings() []string
+	Warnings() problem.List
 	Status() (tunnel.WireGuardStatus, error)
 	Run(ctx context.Context) error
 	Close() error

@@ -11,6 +11,7 @@ import (
 
 	"causeway/clustermesh/table"
 	"causeway/identity"
+	"causeway/internal/problem"
 	"causeway/internal/wait"
 	"causeway/observe/api"
 )
@@ -412,12 +413,12 @@ func (r *rotator) due(key identity.TunnelKey) time.Time {
 
 // status returns the rotation in progress or nil, the number of completed
 // rotations, and any problems.
-func (r *rotator) status() (rotation *api.Rotation, done uint64, problems []string) {
+func (r *rotator) status() (rotation *api.Rotation, done uint64, problems problem.List) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	s := r.state
 	if s.problem != "" {
-		problems = append(problems, s.problem)
+		problems = append(problems, problem.New(problem.Encryption, "%s", s.problem))
 	}
 	if s.step == "" {
 		return nil, s.completed, problems
@@ -434,8 +435,10 @@ func (r *rotator) status() (rotation *api.Rotation, done uint64, problems []stri
 	if len(rotation.Waiting) > 0 && time.Since(rotation.Waiting[0].Since) > rotationStuckAfter {
 		w := rotation.Waiting[0]
 		problems = append(problems,
-			fmt.Sprintf("this node's WireGuard key rotation is waiting for %d nodes, including %s/%s for %s: %s",
-				len(rotation.Waiting), w.Cluster, w.Node, w.Since.UTC().Format(time.RFC3339), w.Why))
+			problem.New(problem.Encryption,
+				"this node's WireGuard key rotation is waiting for %d nodes, including %s/%s for %s: %s",
+				len(rotation.Waiting), w.Cluster, w.Node, w.Since.UTC().Format(time.RFC3339), w.Why).
+				Began(w.Since))
 	}
 	return rotation, s.completed, problems
 }

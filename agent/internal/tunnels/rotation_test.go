@@ -74,7 +74,7 @@ func (l *testAgent) rotate() (identity.TunnelKey, bool) {
 func (l *testAgent) status() (*api.Rotation, []string) {
 	_, rotator, _ := l.enc.current()
 	rotation, _, problems := rotator.status()
-	return rotation, problems
+	return rotation, problems.Messages()
 }
 
 // uses returns the local slot with which packets to a node are sent.

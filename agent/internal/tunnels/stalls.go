@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"causeway/identity"
+	"causeway/internal/problem"
 	"causeway/internal/wait"
 	"causeway/tunnel"
 )
@@ -29,7 +30,7 @@ func describeStall(node identity.NodeName) string {
 }
 
 // StallWarnings describes why this node's WireGuard devices may stall.
-func (e *Encryption) StallWarnings() []string {
+func (e *Encryption) StallWarnings() problem.List {
 	if wg, _, _ := e.current(); wg != nil {
 		return wg.Warnings()
 	}

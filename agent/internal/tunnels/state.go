@@ -11,6 +11,7 @@ import (
 
 	"causeway/clustermesh/table"
 	"causeway/identity"
+	"causeway/internal/problem"
 	"causeway/observe/api"
 	"causeway/tunnel"
 )
@@ -21,28 +22,51 @@ const firstHandshakeTimeout = 10 * time.Second
 
 // State returns the encryption state, without the datapath counters.
 func (e *Encryption) State(txn statedb.ReadTxn) api.Encryption {
-	s := api.Encryption{
+	s, problems := e.examine(txn)
+	s.Problems = append([]string{}, problems.Messages()...)
+	return s
+}
+
+// Section adds the summary of encryption to a status, and returns its problems.
+func (e *Encryption) Section(status *api.Status) problem.List {
+	s, problems := e.examine(e.cfg.Tables.DB.ReadTxn())
+	status.Encryption = api.EncryptionSummary{
+		Mode: s.Mode, Nodes: map[identity.TunnelMode]int{}, Rotating: s.Rotation != nil,
+	}
+	for _, d := range s.Devices {
+		status.Encryption.Kind = d.Kind
+	}
+	for _, n := range s.Nodes {
+		status.Encryption.Nodes[n.Mode]++
+	}
+	return problems
+}
+
+func (e *Encryption) examine(txn statedb.ReadTxn) (s api.Encryption, problems problem.List) {
+	s = api.Encryption{
 		Mode: e.cfg.Mode, Devices: []api.WireGuardDevice{}, RotateEvery: int64(e.cfg.Every.Seconds()),
 		Nodes: []api.EncryptionNode{}, Drops: []api.BPFDrop{},
-		Repairs: map[string]uint64{}, Problems: []string{},
+		Repairs: map[string]uint64{},
 	}
 	var status tunnel.WireGuardStatus
 	wg, rotator, openErr := e.current()
 	switch {
 	case e.cfg.Mode == identity.EncryptOff && wg == nil:
 	case wg == nil:
-		s.Problems = append(s.Problems,
-			"this node's WireGuard device is missing, so traffic that must be encrypted is dropped: "+openErr.Error())
+		problems = append(problems,
+			problem.New(problem.Encryption,
+				"this node's WireGuard device is missing, so traffic that must be encrypted is dropped: %v",
+				openErr))
 	default:
 		var err error
 		if status, err = wg.Status(); err != nil {
-			s.Problems = append(s.Problems, "cannot read the WireGuard state: "+err.Error())
+			problems = append(problems, problem.New(problem.Encryption, "cannot read the WireGuard state: %v", err))
 		}
-		s.Problems = append(s.Problems, status.Problems...)
+		problems = append(problems, problem.Reported(problem.Encryption, status.Problems...)...)
 		s.Devices = devicesOf(status, wg.Keys())
-		var problems []string
-		s.Rotation, s.Rotations, problems = rotator.status()
-		s.Problems = append(s.Problems, problems...)
+		var ofRotation problem.List
+		s.Rotation, s.Rotations, ofRotation = rotator.status()
+		problems = append(problems, ofRotation...)
 		if keys := wg.Keys(); len(keys) == 1 {
 			s.Next = rotator.due(keys[0])
 		}
@@ -57,9 +81,9 @@ func (e *Encryption) State(txn statedb.ReadTxn) api.Encryption {
 			s.Nodes = append(s.Nodes, e.nodeOf(row, peers[row.Object.NodeName()]))
 		}
 	}
-	s.Problems = append(s.Problems, e.nodeProblems(txn, s.Nodes)...)
-	s.Problems = append(s.Problems, e.proofProblems(txn, s.Nodes)...)
-	return s
+	problems = append(problems, e.nodeProblems(txn, s.Nodes)...)
+	problems = append(problems, e.proofProblems(txn, s.Nodes)...)
+	return s, problems
 }
 
 func devicesOf(status tunnel.WireGuardStatus, keys []identity.TunnelKey) []api.WireGuardDevice {
@@ -108,7 +132,7 @@ func (e *Encryption) nodeOf(row *table.Row[identity.Tunnel], peers []tunnel.Wire
 
 // nodeProblems describes the tunnels that are closed or have no session, with
 // the reason for the first of each kind.
-func (e *Encryption) nodeProblems(txn statedb.ReadTxn, nodes []api.EncryptionNode) (problems []string) {
+func (e *Encryption) nodeProblems(txn statedb.ReadTxn, nodes []api.EncryptionNode) (problems problem.List) {
 	var closed, silent, relayed []api.EncryptionNode
 	for _, n := range nodes {
 		switch {
@@ -126,23 +150,29 @@ func (e *Encryption) nodeProblems(txn statedb.ReadTxn, nodes []api.EncryptionNod
 		}
 	}
 	if len(closed) > 0 {
-		problems = append(problems, fmt.Sprintf("packets to %s are dropped: %s", namedNodes(closed), closed[0].Why))
+		problems = append(problems, problem.New(problem.Encryption,
+			"packets to %s are dropped: %s", namedNodes(closed), closed[0].Why))
 	}
 	if len(relayed) > 0 {
-		problems = append(problems, fmt.Sprintf(
-			"packets to %s are dropped: the node is alive but has no WireGuard session; %s",
-			namedNodes(relayed), transitAdvice))
+		problems = append(problems, problem.New(problem.Encryption,
+			"packets to %s are dropped: the node is alive but has no WireGuard session",
+			namedNodes(relayed)).
+			Advise("%s", transitAdvice).
+			Began(relayed[0].Status.At))
 	}
 	if len(silent) > 0 {
-		problems = append(problems, fmt.Sprintf("packets to %s are dropped: the node is alive but has no WireGuard "+
-			"session; open the UDP ports in encryption.ports between the nodes, in both directions (endpoint %s)",
-			namedNodes(silent), cmp.Or(silent[0].Endpoint, "unknown")))
+		problems = append(problems, problem.New(problem.Encryption,
+			"packets to %s are dropped: the node is alive but has no WireGuard session",
+			namedNodes(silent)).
+			Advise("open the UDP ports in encryption.ports between the nodes, in both directions (endpoint "+
+				"%s)", cmp.Or(silent[0].Endpoint, "unknown")).
+			Began(silent[0].Status.At))
 	}
 	return problems
 }
 
 // proofProblems describes the nodes whose tunnels work, but whose IPs may be other machines'.
-func (e *Encryption) proofProblems(txn statedb.ReadTxn, nodes []api.EncryptionNode) []string {
+func (e *Encryption) proofProblems(txn statedb.ReadTxn, nodes []api.EncryptionNode) problem.List {
 	var failing []api.EncryptionNode
 	var first identity.Node
 	var reason error
@@ -170,9 +200,12 @@ func (e *Encryption) proofProblems(txn statedb.ReadTxn, nodes []api.EncryptionNo
 	if len(failing) > 1 {
 		effect += fmt.Sprintf(" (%d nodes in all)", len(failing))
 	}
-	return []string{fmt.Sprintf("node %s has not proven that it is at %s, so %s: %.200q; "+
-		"open its peering port to this node, or disconnect %s if the IP is another machine's",
-		first.NodeName(), first.Address, effect, reason.Error(), first.Cluster)}
+	return problem.List{problem.New(problem.Encryption,
+		"node %s has not proven that it is at %s, so %s: %.200q",
+		first.NodeName(), first.Address, effect, reason.Error()).
+		Advise("open its peering port to this node, or disconnect %s if the IP is another machine's",
+			first.Cluster).
+		About(problem.Node, first.NodeName())}
 }
 
 // namedNodes returns the first node's name, and how many others there are.

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"causeway/identity"
+	"causeway/internal/problem"
 	"causeway/tunnel"
 )
 
@@ -151,7 +152,7 @@ func (f *fakeWireGuard) Retry(string) {}
 
 func (f *fakeWireGuard) Stalled(identity.NodeName) bool { return false }
 
-func (f *fakeWireGuard) Warnings() []string { return nil }
+func (f *fakeWireGuard) Warnings() problem.List { return nil }
 
 func (f *fakeWireGuard) Received(slot uint8) (uint64, error) {
 	f.mu.Lock()

@@ -89,11 +89,11 @@ func (s *trustStore) refreshTrust(ctx context.Context) bool {
 	if problem != "" {
 		problem = "SVIDs cannot be issued or renewed: " + problem
 	}
-	s.problems.set("authority", problem)
+	s.problems.setDetail("authority", problem)
 	if problem != "" { // It is likely to have the same cause.
 		trust.JWTProblem = ""
 	}
-	s.problems.set("jwt", trust.JWTProblem)
+	s.problems.setDetail("jwt", trust.JWTProblem)
 	return problem == ""
 }
 
@@ -198,5 +198,5 @@ func (s *trustStore) forgetPublished(cluster string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.published, cluster)
-	s.problems.set("peer "+cluster, "")
+	s.problems.clear("peer " + cluster)
 }

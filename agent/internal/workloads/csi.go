@@ -2,7 +2,6 @@ package workloads
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net"
 	"os"
@@ -20,6 +19,8 @@ import (
 	registration "k8s.io/kubelet/pkg/apis/pluginregistration/v1"
 
 	"causeway/identity/spiffe/svid"
+	"causeway/internal/helmvalues"
+	"causeway/internal/problem"
 	"causeway/internal/wait"
 )
 
@@ -50,8 +51,8 @@ func (vs *volumes) serveKubelet() {
 	for ctx := vs.ctx; ctx.Err() == nil; {
 		err := vs.serveKubeletOnce()
 		if ctx.Err() == nil {
-			vs.s.problems.set("csi", fmt.Sprintf("pods cannot mount volumes of the CSI driver %s: %v",
-				vs.s.cfg.CSI.Driver, err))
+			vs.s.problems.set("csi", problem.New(problem.WorkloadIdentity,
+				"pods cannot mount volumes of the CSI driver %s: %v", vs.s.cfg.CSI.Driver, err))
 			wait.Sleep(ctx, listenRetry)
 		}
 	}
@@ -95,7 +96,11 @@ func (vs *volumes) serveKubeletOnce() error {
 		if err := cfg.checkNoRival(); err != nil {
 			return err
 		}
-		vs.s.problems.set("csi", p.problem(time.Since(started)))
+		if failure, failed := p.problem(time.Since(started)); failed {
+			vs.s.problems.set("csi", failure)
+		} else {
+			vs.s.problems.clear("csi")
+		}
 	}
 }
 
@@ -108,8 +113,8 @@ func (c CSIConfig) checkNoRival() error {
 		return nil
 	}
 	conn.Close()
-	return errors.New("another driver of that name runs on this node; " +
-		"run clustermesh upgrade with --csi-driver csi.causeway.io, or with --csi-driver none")
+	return fmt.Errorf("another driver of that name runs on this node; "+
+		"%v with --csi-driver csi.causeway.io, or with --csi-driver none", helmvalues.Reapply())
 }
 
 // plugin implements what the kubelet calls for ephemeral inline volumes.
@@ -124,15 +129,16 @@ type plugin struct {
 }
 
 // problem describes why the plugin is not registered, some time after its start.
-func (p *plugin) problem(age time.Duration) string {
+func (p *plugin) problem(age time.Duration) (_ problem.Problem, failed bool) {
 	switch verdict := p.verdict.Load(); {
 	case verdict == nil && age > registrationTimeout:
-		return fmt.Sprintf("the kubelet has not registered the CSI driver %s: "+
-			"if its root directory is not the default, run clustermesh upgrade --kubelet-dir DIR", p.cfg.Driver)
+		return problem.New(problem.WorkloadIdentity, "the kubelet has not registered the CSI driver %s", p.cfg.Driver).
+			Fix("if its root directory is not the default, ").
+			WithUpgrade(helmvalues.Run("kubelet-dir", ""), " DIR"), true
 	case verdict != nil && !verdict.PluginRegistered:
-		return fmt.Sprintf("the kubelet rejected the CSI driver %s: %s", p.cfg.Driver, verdict.Error)
+		return problem.New(problem.WorkloadIdentity, "the kubelet rejected the CSI driver %s: %s", p.cfg.Driver, verdict.Error), true
 	}
-	return ""
+	return problem.Problem{}, false
 }
 
 // GetInfo names no endpoint, so the kubelet uses the path at which it found the

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"causeway/identity/spiffe/svid"
+	"causeway/internal/problem"
 	"causeway/observe/api"
 )
 
@@ -81,7 +82,7 @@ func (s *trustStore) applyFederation(f *svid.Federation) {
 			problems = append(problems, fmt.Sprintf("federation with %s fails: %s", d.TrustDomain, d.Error))
 		}
 	}
-	s.problems.set("federation", strings.Join(problems, "; "))
+	s.problems.setDetail("federation", strings.Join(problems, "; "))
 	s.replaceBundles(foreign)
 }
 
@@ -137,14 +138,15 @@ func (s *trustStore) judgePeerBundle(cluster string, data []byte) {
 	b, err := svid.DecodeBundle(s.peerDomain(cluster), data)
 	if err == nil {
 		s.setBundle(cluster, b)
-		s.problems.set("peer "+cluster, "")
+		s.problems.clear("peer " + cluster)
 		return
 	}
-	problem := api.RejectedBundle(cluster) + err.Error()
+
+	rejection := problem.New(problem.WorkloadIdentity, "the trust bundle of cluster %s is rejected: %v", cluster, err)
 	if claimed, err := svid.DecodeStoredBundle(data); err == nil {
-		problem += "; " + s.domainAdvice(cluster, claimed.Domain)
+		rejection = rejection.Advise("%s", s.domainAdvice(cluster, claimed.Domain))
 	}
-	s.problems.set("peer "+cluster, problem)
+	s.problems.set("peer "+cluster, rejection.About(problem.Cluster, cluster))
 }
 
 func (s *trustStore) domainAdvice(cluster, domain string) string {

@@ -89,7 +89,7 @@ func filesOf(r *workload.X509SVIDResponse) (_ volumeFiles, err error) {
 // outage, and are deleted if the pod is no longer entitled to an SVID.
 func (s *Server) keepFiles(ctx context.Context, v *volume, written volumeFiles) {
 	source := "files " + v.Dir
-	defer s.problems.set(source, "")
+	defer s.problems.clear(source)
 	for ctx.Err() == nil {
 		files, changed, err := s.certs.currentFiles(v.pod)
 		switch {
@@ -109,7 +109,7 @@ func (s *Server) keepFiles(ctx context.Context, v *volume, written volumeFiles) 
 			problem = fmt.Sprintf("cannot update the files in the volume of pod %s/%s: %v",
 				v.Pod.Namespace, v.Pod.Name, err)
 		}
-		s.problems.set(source, problem)
+		s.problems.setDetail(source, problem)
 		wait.SleepOrWake(ctx, pause, changed)
 	}
 }

@@ -2,7 +2,6 @@ package workloads
 
 import (
 	"context"
-	"fmt"
 	"net"
 	"net/netip"
 	"sync"
@@ -14,6 +13,7 @@ import (
 	"google.golang.org/grpc/peer"
 
 	"causeway/agent/internal/sds"
+	"causeway/internal/problem"
 	"causeway/internal/wait"
 )
 
@@ -33,8 +33,9 @@ func (s *Server) serve(ctx context.Context, address netip.AddrPort) {
 	for ctx.Err() == nil {
 		err := s.serveOnce(ctx, address)
 		if ctx.Err() == nil {
-			s.problems.set("listen "+address.String(), fmt.Sprintf(
-				"cannot serve the SPIFFE Workload API: %v; free the port or set workloadIdentity.port", err))
+			s.problems.set("listen "+address.String(), problem.New(problem.WorkloadIdentity,
+				"cannot serve the SPIFFE Workload API: %v", err).
+				Advise("free the port or set workloadIdentity.port"))
 			wait.Sleep(ctx, listenRetry)
 		}
 	}
@@ -45,7 +46,7 @@ func (s *Server) serveOnce(ctx context.Context, address netip.AddrPort) error {
 	if err != nil {
 		return err
 	}
-	s.problems.set("listen "+address.String(), "")
+	s.problems.clear("listen " + address.String())
 	server := s.newGRPCServer(s.onlyPodsThatAsk(address.Port())...)
 	defer server.Stop()
 	defer context.AfterFunc(ctx, server.Stop)()

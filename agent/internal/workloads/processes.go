@@ -14,6 +14,7 @@ import (
 
 	"causeway/identity/nodeapi"
 	"causeway/identity/spiffe/svid"
+	"causeway/internal/problem"
 	"causeway/internal/wait"
 )
 
@@ -67,17 +68,18 @@ func (s *Server) holdProcesses(ctx context.Context) (callers []*pod) {
 // serveMachine serves the socket for declared pods and host processes.
 func (s *Server) serveMachine(ctx context.Context, callers []*pod) {
 	if !hasPeerPidfd() {
-		s.problems.set("socket", "workloadSocket is not served: identifying its callers requires Linux 6.5 or later")
+		s.problems.setDetail("socket", "workloadSocket is not served: identifying its callers requires Linux 6.5 or later")
 		return
 	}
 	for ctx.Err() == nil {
 		l, err := listenForAll(s.cfg.Socket)
 		if err == nil {
-			s.problems.set("socket", "")
+			s.problems.clear("socket")
 			err = s.serveSocket(ctx, l, func(c *net.UnixConn) *pod { return s.identifyProcess(c, callers) })
 		}
 		if ctx.Err() == nil {
-			s.problems.set("socket", fmt.Sprintf("cannot serve the SPIFFE Workload API at %s: %v", s.cfg.Socket, err))
+			s.problems.set("socket", problem.New(problem.WorkloadIdentity,
+				"cannot serve the SPIFFE Workload API at %s: %v", s.cfg.Socket, err))
 			wait.Sleep(ctx, listenRetry)
 		}
 	}

@@ -11,8 +11,11 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"causeway/identity/spiffe/svid"
+	"causeway/internal/helmvalues"
+	"causeway/internal/problem"
 	"causeway/observe/api"
 )
 
@@ -22,39 +25,51 @@ type problemSet struct {
 	bySource sync.Map
 }
 
-// set records a source's problem, or clears it if text is empty.
-func (p *problemSet) set(source, text string) {
-	if text == "" {
-		p.bySource.Delete(source)
-	} else if _, had := p.bySource.Swap(source, text); !had {
-		p.log.Warn("workload identity is impaired", "problem", text)
+// set records a source's problem. One that replaces another keeps its start.
+func (s *problemSet) set(source string, p problem.Problem) {
+	p.Since = time.Now()
+	if before, had := s.bySource.Load(source); had {
+		p.Since = before.(problem.Problem).Since
+	} else {
+		s.log.Warn("workload identity is impaired", "problem", p.Message())
 	}
+	s.bySource.Store(source, p)
 }
 
-func (p *problemSet) has(source string) bool {
-	_, ok := p.bySource.Load(source)
+// setDetail is set for a problem without a remedy. An empty detail clears the source.
+func (s *problemSet) setDetail(source, detail string) {
+	if detail == "" {
+		s.clear(source)
+		return
+	}
+	s.set(source, problem.New(problem.WorkloadIdentity, "%s", detail))
+}
+
+func (s *problemSet) clear(source string) { s.bySource.Delete(source) }
+
+func (s *problemSet) has(source string) bool {
+	_, ok := s.bySource.Load(source)
 	return ok
 }
 
-func (p *problemSet) list() (all []string) {
-	for _, text := range p.bySource.Range {
-		all = append(all, text.(string))
+func (s *problemSet) list() (all problem.List) {
+	for _, p := range s.bySource.Range {
+		all = append(all, p.(problem.Problem))
 	}
-	slices.Sort(all)
-	return all
+	return all.Sorted()
 }
 
 // Problems describes failures that keep pods from getting SVIDs or bundles.
-func (s *Server) Problems() []string {
+func (s *Server) Problems() problem.List {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.problemsLocked()
 }
 
-func (s *Server) problemsLocked() []string {
+func (s *Server) problemsLocked() problem.List {
 	problems := s.problems.list()
 	if warning := s.trust.latest.RenewalProblem; warning != "" && !s.problems.has("authority") {
-		problems = append(problems, "SVIDs are still issued, but "+warning)
+		problems = append(problems, problem.New(problem.WorkloadIdentity, "SVIDs are still issued, but %s", warning))
 	}
 	var failing, incomplete []string
 	for _, p := range s.callers.pods {
@@ -67,15 +82,28 @@ func (s *Server) problemsLocked() []string {
 		}
 	}
 	if len(incomplete) > 0 {
-		problems = append(problems, fmt.Sprintf("SVIDs lack DNS names that the workload CA's name constraints "+
-			"forbid, such as %s: use a CA that permits them", slices.Min(incomplete)))
+		problems = append(problems, problem.New(problem.WorkloadIdentity,
+			"SVIDs lack DNS names that the workload CA's name constraints forbid, such as %s",
+			slices.Min(incomplete)).
+			Fix("use a CA that permits them"))
 	}
 	if len(failing) > 0 {
-		problems = append(problems, fmt.Sprintf(
+		problems = append(problems, problem.New(problem.WorkloadIdentity,
 			"SVIDs cannot be issued or renewed for %d of this node's pods, such as %s",
 			len(failing), slices.Min(failing)))
 	}
 	return problems
+}
+
+// rejectedBundles returns the problems with peers' bundles, by cluster.
+func (s *Server) rejectedBundles() map[string]string {
+	rejected := map[string]string{}
+	for _, p := range s.problems.list() {
+		if p.Subject.Kind == problem.Cluster {
+			rejected[p.Subject.Name] = p.Message()
+		}
+	}
+	return rejected
 }
 
 // Status returns the node's SVIDs and bundles, without keys.
@@ -86,9 +114,10 @@ func (s *Server) Status() api.WorkloadIdentity {
 		TrustDomain: s.trust.domain, CAExpires: s.trust.latest.Expires,
 		Rotating: s.trust.latest.Rotating, NewCASignsFrom: s.trust.latest.Switch,
 		Issued: s.certs.issued, Failed: s.certs.failed, UnknownCallers: s.callers.unknownCallers,
-		OverLimit:      s.callers.overLimit,
-		CARenewalError: s.trust.latest.RenewalProblem,
-		Problems:       s.problemsLocked(),
+		OverLimit:       s.callers.overLimit,
+		CARenewalError:  s.trust.latest.RenewalProblem,
+		Problems:        s.problemsLocked().Messages(),
+		RejectedBundles: s.rejectedBundles(),
 	}
 	out.JWTIssuer = s.trust.latest.JWTIssuer
 	out.JWTIssued = s.tokens.issued
@@ -132,18 +161,20 @@ func rootsOf(b svid.Bundle) (roots []api.TrustRoot) {
 // Handle registers the handlers of "clustermesh svid". s is nil if workload
 // identity is disabled.
 func (s *Server) Handle(mux *http.ServeMux) {
-	disabled := api.Unsupported("workload identity is not enabled: " +
-		"run clustermesh upgrade --workload-identity, or set workloadIdentity.enabled in the agent configuration")
+	disabled := func() error {
+		return api.Unsupported("workload identity is not enabled: %v, or set workloadIdentity.enabled "+
+			"in the agent configuration", helmvalues.Run("workload-identity", ""))
+	}
 	mux.HandleFunc("GET "+api.PathWorkloadIdentity, func(w http.ResponseWriter, _ *http.Request) {
 		if s == nil {
-			api.Answer(w, nil, disabled)
+			api.Answer(w, nil, disabled())
 			return
 		}
 		api.Answer(w, s.Status(), nil)
 	})
 	mux.HandleFunc("GET "+api.PathTrustBundles, func(w http.ResponseWriter, _ *http.Request) {
 		if s == nil {
-			api.Answer(w, nil, disabled)
+			api.Answer(w, nil, disabled())
 			return
 		}
 		s.trust.serveBundles(w)
@@ -151,7 +182,7 @@ func (s *Server) Handle(mux *http.ServeMux) {
 	mux.HandleFunc("POST "+api.PathWorkloadCARotate, func(w http.ResponseWriter, r *http.Request) {
 		switch {
 		case s == nil:
-			api.Answer(w, nil, disabled)
+			api.Answer(w, nil, disabled())
 		case s.cfg.Rotate == nil:
 			api.Answer(w, nil, api.Unsupported("on Kubernetes, agents cannot rotate the workload CA: "+
 				"set the annotation causeway.io/rotate of the Secret causeway-workload-ca to a new value"))

@@ -17,6 +17,7 @@ import (
 
 	"causeway/identity/spiffe/svid"
 	"causeway/internal/atomicfile"
+	"causeway/internal/problem"
 	"causeway/internal/wait"
 )
 
@@ -116,17 +117,18 @@ func (vs *volumes) start(v *volume, written volumeFiles) {
 	l, err := listenInVolume(v.root)
 	tasks.Go(func() {
 		source := "socket " + v.Dir
-		defer vs.s.problems.set(source, "")
+		defer vs.s.problems.clear(source)
 		for {
 			if err == nil {
-				vs.s.problems.set(source, "")
+				vs.s.problems.clear(source)
 				err = vs.s.serveSocket(ctx, l, func(*net.UnixConn) *pod { return v.pod })
 			}
 			if ctx.Err() != nil {
 				return
 			}
-			vs.s.problems.set(source, fmt.Sprintf("cannot serve the socket in the volume of pod %s/%s: %v",
-				v.Pod.Namespace, v.Pod.Name, err))
+			vs.s.problems.set(source, problem.New(problem.WorkloadIdentity,
+				"cannot serve the socket in the volume of pod %s/%s: %v", v.Pod.Namespace, v.Pod.Name, err).
+				About(problem.Pod, v.Pod.Namespace+"/"+v.Pod.Name))
 			wait.Sleep(ctx, listenRetry)
 			l, err = listenInVolume(v.root)
 		}

@@ -345,17 +345,17 @@ func TestPluginYieldsToAnotherDriver(t *testing.T) {
 
 func TestRegistrationProblems(t *testing.T) {
 	p := &plugin{}
-	early := p.problem(time.Second)
-	late := p.problem(time.Hour)
-	if early != "" || !strings.Contains(late, "--kubelet-dir") {
-		t.Errorf("without a kubelet: got %q at first, and %q later", early, late)
+	_, early := p.problem(time.Second)
+	late, _ := p.problem(time.Hour)
+	if early || !strings.Contains(late.Message(), "--kubelet-dir") {
+		t.Errorf("without a kubelet: failed at first: %t, and %q later", early, late)
 	}
 	p.verdict.Store(&registration.RegistrationStatus{Error: "no CSINode"})
-	if got := p.problem(0); !strings.Contains(got, "no CSINode") {
+	if got, _ := p.problem(0); !strings.Contains(got.Message(), "no CSINode") {
 		t.Errorf("after a rejection: got %q", got)
 	}
 	p.verdict.Store(&registration.RegistrationStatus{PluginRegistered: true})
-	if got := p.problem(time.Hour); got != "" {
+	if got, failed := p.problem(time.Hour); failed {
 		t.Errorf("after the registration: got %q", got)
 	}
 }

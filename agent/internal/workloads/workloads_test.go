@@ -221,7 +221,7 @@ func (n *node) eventually(check func() error) {
 func (n *node) wantProblem(text string) {
 	n.Helper()
 	n.eventually(func() error {
-		if problems := strings.Join(n.server.Problems(), "\n"); !strings.Contains(problems, text) {
+		if problems := strings.Join(n.server.Problems().Messages(), "\n"); !strings.Contains(problems, text) {
 			return fmt.Errorf("problems: %q, want %q", problems, text)
 		}
 		return nil

@@ -18,6 +18,7 @@ import (
 	"causeway/identity/nodeapi"
 	"causeway/identity/pki"
 	"causeway/internal/atomicfile"
+	"causeway/internal/problem"
 	"causeway/internal/wait"
 	"causeway/kvstore"
 	"causeway/observe/api"
@@ -236,19 +237,19 @@ func (k *Keeper) lastFailure() error {
 
 // Problems reports a rejection, a wrong clock, or a failure to renew a certificate
 // that is due. An unreachable CA holder is otherwise harmless.
-func (k *Keeper) Problems() []string {
+func (k *Keeper) Problems() problem.List {
 	failure := k.lastFailure()
 	if failure == nil || (!errors.Is(failure, nodeapi.ErrDenied) && !errors.Is(failure, errClockSkew) && !k.due()) {
 		return nil
 	}
 
-	problem := "cannot get or renew this node's etcd client certificate: " + failure.Error()
+	p := problem.New(problem.Certificate, "cannot get or renew this node's etcd client certificate: %v", failure)
 	if _, machine := k.Issuer.(Machine); machine {
 		if cert := k.leaf(); cert != nil && k.Now().After(cert.NotAfter) {
-			problem += "; it has expired, so join again with a token from clustermesh node token " + k.Node
+			p = p.Advise("it has expired, so join again with a token from clustermesh node token %s", k.Node)
 		}
 	}
-	return []string{problem}
+	return problem.List{p}
 }
 
 // MarkMigrated tells the CA holder that a node uses its own credential.

@@ -11,6 +11,8 @@ type Report struct {
 	NoQuorum string `json:"noQuorum,omitempty"`
 	// Problems need a person.
 	Problems []string `json:"problems,omitempty"`
+	// LacksCA is true if the first of Problems is the missing Secret with the CA.
+	LacksCA bool `json:"lacksCA,omitempty"`
 	// Changes are members that are pending, moving or joining while etcd works.
 	Changes []string `json:"changes,omitempty"`
 	// Want and Listed are those of the described World, and Busy is true while steps

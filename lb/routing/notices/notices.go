@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"causeway/internal/problem"
 	"causeway/internal/wait"
 	"causeway/kvstore"
 )
@@ -71,7 +72,7 @@ func write(ctx context.Context, store kvstore.Store, messages []string) error {
 }
 
 // Reader follows the key. The zero value is ready, and is safe for concurrent use.
-type Reader struct{ messages atomic.Pointer[[]string] }
+type Reader struct{ problems atomic.Pointer[problem.List] }
 
 // Run watches until ctx is done.
 func (r *Reader) Run(ctx context.Context, store kvstore.Store) {
@@ -85,15 +86,15 @@ func (r *Reader) Run(ctx context.Context, store kvstore.Store) {
 			if e.Kind == kvstore.EventPut {
 				_ = json.Unmarshal(e.Value, &messages) // The objects' conditions have the same messages.
 			}
-			r.messages.Store(&messages)
+			r.problems.Store(new(problem.Reported(problem.UnknownField, messages...).Degrading()))
 		}
 	}
 }
 
-// Messages returns the latest messages.
-func (r *Reader) Messages() []string {
-	if messages := r.messages.Load(); messages != nil {
-		return *messages
+// Problems returns the latest notices.
+func (r *Reader) Problems() problem.List {
+	if problems := r.problems.Load(); problems != nil {
+		return *problems
 	}
 	return nil
 }

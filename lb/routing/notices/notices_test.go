@@ -30,7 +30,7 @@ func TestAgentsGetTheLeadersMessages(t *testing.T) {
 			go writer.Run(ctx, etcd, slog.New(slog.DiscardHandler))
 			writer.Set(test.set)
 			synctest.Wait()
-			if got := reader.Messages(); !slices.Equal(got, test.want) {
+			if got := reader.Problems().Messages(); !slices.Equal(got, test.want) {
 				t.Errorf("got %q, want %q", got, test.want)
 			}
 		}

@@ -13,6 +13,7 @@ import (
 	"slices"
 	"time"
 
+	"causeway/internal/problem"
 	"causeway/lb"
 	"causeway/observe/api"
 	"causeway/observe/flow/flowjoin"
@@ -32,12 +33,12 @@ const (
 	IPFamilyDiffers    ID = api.MismatchIPFamily
 	ImportFailed       ID = "import-failed"
 	NotMirrored        ID = "not-mirrored"
-	NameNotResolved    ID = api.ProblemUnresolved
+	NameNotResolved    ID = problem.Unresolved
 	RealIP             ID = "real-ip"
 	PeerAgentsDown     ID = "peer-agents-down"
 	NotApplied         ID = "not-applied"
 	NoBackend          ID = "no-backend"
-	BackendsWithheld   ID = api.ProblemWithheld
+	BackendsWithheld   ID = problem.Withheld
 	WrongPort          ID = "wrong-port"
 	PortClosed         ID = "port-closed"
 	BackendStopped     ID = "backend-stopped"
@@ -45,7 +46,7 @@ const (
 	BackendSlow        ID = "backend-slow"
 	BackendReset       ID = "backend-reset"
 	BackendError       ID = "backend-error"
-	ClusterFailing     ID = api.ProblemClusterFailing
+	ClusterFailing     ID = problem.ClusterFailing
 	UnknownCluster     ID = lb.MistakeUnknownCluster
 	UnknownLabel       ID = lb.MistakeUnknownLabel
 	OrdersDiffer       ID = lb.MistakeOrdersDiffer
@@ -64,11 +65,11 @@ const (
 	Dropped            ID = "dropped"
 	ForwardDropped     ID = "forward-dropped"
 	PacketsLost        ID = "packets-lost"
-	NodeUnreachable    ID = api.ProblemUnreachable
+	NodeUnreachable    ID = problem.Unreachable
 	NodeDown           ID = "node-down"
 	MTUBlackHole       ID = "mtu-black-hole"
-	MTUReduced         ID = api.ProblemPathMTU
-	PeerDisconnected   ID = api.ProblemPeer
+	MTUReduced         ID = problem.PathMTU
+	PeerDisconnected   ID = problem.Peer
 	Unknown            ID = "unknown"
 )
 

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"causeway/internal/problem"
 	"causeway/lb"
 	"causeway/observe/api"
 	"causeway/observe/overview"
@@ -166,7 +167,7 @@ func (d *diagnosis) checkNetwork() {
 			"the backends on "+list(down)+" are out of service, because their nodes do not respond", "see clustermesh members")
 	}
 	for _, p := range d.Status.ProblemDetails {
-		if p.ID == api.ProblemPathMTU && p.Code == api.CodeOwnCluster && clusters[d.Status.Cluster] {
+		if p.ID == problem.PathMTU && p.Code == problem.CodeOwnCluster && clusters[d.Status.Cluster] {
 			d.state(MTUReduced, Degraded, independent, d.subject, p.Message,
 				"TCP adapts; for large UDP datagrams, raise the MTU between the nodes")
 		}

@@ -6,12 +6,13 @@ import (
 	"testing"
 
 	"causeway/identity"
+	"causeway/internal/problem"
 	"causeway/observe/api"
 	"causeway/observe/flow"
 )
 
 func TestForwardPolicyExplainsExternalFailures(t *testing.T) {
-	problems := []api.Problem{{ID: api.ProblemDatapath, Code: api.CodeForwardDropIPv4, Message: "reworded"}}
+	problems := []api.Problem{{ID: problem.Datapath, Code: problem.CodeForwardDropIPv4, Message: "reworded"}}
 	for _, tc := range []struct {
 		to, node string
 		want     ID

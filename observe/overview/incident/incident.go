@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"causeway/internal/version"
 	"causeway/observe/api"
 )
 
@@ -47,6 +48,10 @@ func (c Cause) Titled() bool { return len(c.Consequences) > 0 }
 // Of groups a status's problems by cause. A problem is folded under another only if
 // both are about the same cluster, so that an unrelated one is never hidden.
 func Of(s *api.Status) Incident {
+	if version.IsPrevious(s.Version) {
+		s = withCausesOf06(s)
+	}
+
 	t := triage{status: s, rest: slices.Clone(s.ProblemDetails)}
 	t.cutOff()
 	for i := range s.Peers {

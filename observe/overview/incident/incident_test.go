@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"causeway/identity"
+	"causeway/internal/problem"
 	"causeway/observe/api"
 )
 
@@ -37,13 +38,13 @@ func disconnect(s *api.Status, why ...string) {
 	s.Peers[0].Why = why
 	s.Peers[0].StateSince = began
 	for _, text := range why {
-		s.AddCoded(api.Problem{ID: api.ProblemPeer, Message: text, Cluster: "west"})
+		s.AddProblems(api.Problem{ID: problem.Peer, Message: text, Cluster: "west"})
 	}
 }
 
 func losePath(s *api.Status, nodes ...string) {
 	s.Unreachable = []api.Unreachable{{From: "east/node1", Cluster: "west", Count: len(nodes), Total: 2, Nodes: nodes, Since: began}}
-	s.AddCoded(api.Problem{ID: api.ProblemUnreachable, Message: "no probe reply", Cluster: "west"})
+	s.AddProblems(api.Problem{ID: problem.Unreachable, Message: "no probe reply", Cluster: "west"})
 }
 
 func powerOffWest(s *api.Status) {
@@ -54,30 +55,33 @@ func powerOffWest(s *api.Status) {
 	s.Peers[0].Gossip.OK = false
 	losePath(s, "node1", "node2")
 	disconnect(s, "dial tcp: i/o timeout", "no reply through the tunnel", "gossip")
-	s.AddCoded(api.Problem{ID: api.ProblemGossip, Message: "cluster west", Cluster: "west", Code: api.CodeClusterDown})
-	s.AddCoded(api.Problem{ID: api.ProblemFailOpen, Message: "all backends", Cluster: "west"})
+	s.AddProblems(api.Problem{ID: problem.Gossip, Message: "cluster west", Cluster: "west", Code: problem.CodeClusterDown})
+	s.AddProblems(api.Problem{ID: problem.FailOpen, Message: "all backends", Cluster: "west"})
 }
 
 func loseEtcd(s *api.Status) {
 	s.Stores[0].Connected = false
 	s.Stores[0].LastContact = began
-	s.AddCoded(api.Problem{ID: api.ProblemEtcd, Message: "etcd of cluster east: connection refused", Cluster: "east"})
+	s.AddProblems(api.Problem{ID: problem.Etcd, Message: "etcd of cluster east: connection refused", Cluster: "east"})
 }
 
-const etcdStopped = "etcd is stopped, because its StatefulSet has 0 replicas"
+const etcdStopped = "its StatefulSet has 0 replicas"
 
 // stopEtcd adds the problems that a node of a Kubernetes cluster reports.
 func stopEtcd(s *api.Status) {
 	loseEtcd(s)
-	disconnect(s, "peer west is not connected: reported by west/node1: etcd of cluster east: connection refused")
-	s.AddProblems(api.ProblemExport, "some services could not be exported: etcd unavailable: connection refused")
-	s.AddProblems(api.ProblemEtcd, etcdStopped)
+	cause := problem.EtcdDown("east")
+	disconnect(s, "west cannot read it")
+	s.ProblemDetails[len(s.ProblemDetails)-1].Cause = cause
+	s.AddProblems(
+		api.Problem{ID: problem.Export, Message: "nothing is exported", Cause: cause},
+		api.Problem{ID: problem.Etcd, Message: etcdStopped, Code: problem.CodeNoQuorum, Cause: cause})
 }
 
 func killNode2(s *api.Status) {
 	s.Gossip.Nodes[1].State = identity.NodeDead
 	s.Gossip.Nodes[1].Since = began
-	s.AddCoded(api.Problem{ID: api.ProblemGossip, Message: "node east/node2", Cluster: "east", Code: api.CodeNodeDown})
+	s.AddProblems(api.Problem{ID: problem.Gossip, Message: "node east/node2", Cluster: "east", Code: problem.CodeNodeDown})
 }
 
 func TestIncident(t *testing.T) {
@@ -88,7 +92,10 @@ func TestIncident(t *testing.T) {
 	}{
 		"a cluster is off": {powerOffWest, "west is unreachable (6); troubleshoot west"},
 		"an unrelated problem is not hidden, and does not lead": {
-			func(s *api.Status) { s.AddProblems(api.ProblemMapFull, "a map is full"); powerOffWest(s) },
+			func(s *api.Status) {
+				s.AddProblems(api.Problem{ID: problem.MapFull, Message: "a map is full"})
+				powerOffWest(s)
+			},
 			"west is unreachable (6); a map is full (0); troubleshoot west",
 		},
 		"only this node has lost a cluster": {

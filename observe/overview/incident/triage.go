@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"causeway/identity"
+	"causeway/internal/problem"
 	"causeway/observe/api"
 )
 
@@ -38,16 +39,6 @@ func (t *triage) take(match func(api.Problem) bool) (taken []api.Problem) {
 
 func about(cluster string, ids ...string) func(api.Problem) bool {
 	return func(p api.Problem) bool { return p.Cluster == cluster && slices.Contains(ids, p.ID) }
-}
-
-// ownPath returns this node's own finding on the nodes of a cluster.
-func (t *triage) ownPath(cluster string) api.Unreachable {
-	for _, u := range t.status.Unreachable {
-		if u.Cluster == cluster && u.From == t.status.Cluster+"/"+t.status.Node {
-			return u
-		}
-	}
-	return api.Unreachable{}
 }
 
 func (t *triage) reach(cluster string) identity.Reach {
@@ -98,11 +89,11 @@ func (t *triage) cutOff() {
 	}
 
 	t.causes = append(t.causes, Cause{
-		ID: api.ProblemUnreachable, Title: s.Cluster + "/" + s.Node + " reaches no other node", Since: since,
+		ID: problem.Unreachable, Title: s.Cluster + "/" + s.Node + " reaches no other node", Since: since,
 		Detail: "neither its own cluster nor a peer responds: check its network interface, routes and firewall",
 		Next:   []string{"members"},
 		Consequences: t.take(func(p api.Problem) bool {
-			return p.Cluster != "" || p.ID == api.ProblemKubernetes || p.ID == api.ProblemGossip
+			return p.Cluster != "" || p.ID == problem.Kubernetes || p.ID == problem.Gossip
 		}),
 	})
 	for cluster := range lost {
@@ -112,20 +103,20 @@ func (t *triage) cutOff() {
 
 // lostPeer finds a peer that responds to nothing, or only outside the tunnel.
 func (t *triage) lostPeer(p *api.Peer) {
-	path := t.ownPath(p.Name)
+	path := t.status.OwnUnreachable(p.Name)
 	reach := t.reach(p.Name)
 	allLost := path.Count > 0 && path.Count == path.Total
 	if slices.Contains(t.lost, p.Name) || !(allLost || (reach.State == identity.Unreachable && !p.Gossip.OK)) {
 		return
 	}
 
-	consequences := t.take(about(p.Name, api.ProblemPeer, api.ProblemUnreachable, api.ProblemGossip, api.ProblemFailOpen))
+	consequences := t.take(about(p.Name, problem.Peer, problem.Unreachable, problem.Gossip, problem.FailOpen))
 	if len(consequences) == 0 {
 		return
 	}
 
 	cause := Cause{
-		ID: api.ProblemPeer, Title: p.Name + " is unreachable", Since: cmp.Or(p.StateSince, path.Since, reach.Since),
+		ID: problem.Peer, Title: p.Name + " is unreachable", Since: cmp.Or(p.StateSince, path.Since, reach.Since),
 		Detail: path.Cause, Consequences: consequences, Next: []string{"troubleshoot", p.Name},
 	}
 	switch {
@@ -148,13 +139,13 @@ func (t *triage) brokenPaths() {
 		if slices.Contains(t.lost, u.Cluster) || u.From != t.status.Cluster+"/"+t.status.Node {
 			continue
 		}
-		consequences := t.take(about(u.Cluster, api.ProblemUnreachable, api.ProblemFailOpen))
+		consequences := t.take(about(u.Cluster, problem.Unreachable, problem.FailOpen))
 		if len(consequences) == 0 {
 			continue
 		}
 
 		cause := Cause{
-			ID: api.ProblemUnreachable, Title: u.From + " cannot reach " + nameNodes(u.Cluster, u.Nodes, u.Count),
+			ID: problem.Unreachable, Title: u.From + " cannot reach " + nameNodes(u.Cluster, u.Nodes, u.Count),
 			Detail: u.Cause, Since: u.Since, Consequences: consequences, Next: []string{"members"},
 		}
 		if u.Cluster != t.status.Cluster {
@@ -200,18 +191,18 @@ func (t *triage) deadNodes() {
 	}
 
 	for _, cluster := range clusters {
-		consequences := t.take(func(p api.Problem) bool { return p.Cluster == cluster && p.Code == api.CodeNodeDown })
+		consequences := t.take(func(p api.Problem) bool { return p.Cluster == cluster && p.Code == problem.CodeNodeDown })
 		if len(consequences) == 0 {
 			continue
 		}
-		consequences = append(consequences, t.take(about(cluster, api.ProblemFailOpen))...)
+		consequences = append(consequences, t.take(about(cluster, problem.FailOpen))...)
 
 		verb := " is down"
 		if len(names[cluster]) > 1 {
 			verb = " are down"
 		}
 		t.causes = append(t.causes, Cause{
-			ID: api.ProblemGossip, Title: nameNodes(cluster, names[cluster], len(names[cluster])) + verb, Since: since[cluster],
+			ID: problem.Gossip, Title: nameNodes(cluster, names[cluster], len(names[cluster])) + verb, Since: since[cluster],
 			Consequences: consequences, Next: []string{"members"},
 		})
 	}
@@ -233,50 +224,36 @@ func (t *triage) localEtcd() {
 	if i < 0 {
 		return
 	}
-	consequences := t.take(about(s.Cluster, api.ProblemEtcd))
+	consequences := t.take(about(s.Cluster, problem.Etcd))
 	if len(consequences) == 0 {
 		return
 	}
 
-	// The last one is about the connection, and the others are earlier findings.
-	last := consequences[len(consequences)-1]
-	detail := strings.TrimPrefix(last.Message, "etcd of cluster "+s.Cluster+": ")
+	// A reader who may not see the outage gets what the problems say in its place.
+	detail := cmp.Or(s.Stores[i].Outage, consequences[len(consequences)-1].Message)
 
 	// The controller knows why there is no quorum, which says more than a failed dial.
-	reported := t.take(isQuorumReport)
+	reported := t.take(func(p api.Problem) bool { return p.Code == problem.CodeNoQuorum })
 	if len(reported) > 0 {
 		detail = reported[0].Message
 	}
 	consequences = slices.Concat(consequences, reported, t.take(t.followsFromLocalEtcd))
 
 	t.causes = append(t.causes, Cause{
-		ID: api.ProblemEtcd, Title: "the etcd of " + s.Cluster + " is unreachable", Since: s.Stores[i].LastContact,
+		ID: problem.Etcd, Title: "the etcd of " + s.Cluster + " is unreachable", Since: s.Stores[i].LastContact,
 		Detail: detail, Consequences: consequences, Next: []string{"troubleshoot"},
 	})
 }
 
-// isQuorumReport matches the controller's explanation of an outage of etcd.
-func isQuorumReport(p api.Problem) bool {
-	return p.ID == api.ProblemEtcd && (strings.HasPrefix(p.Message, "etcd has no quorum") || strings.HasPrefix(p.Message, "etcd is stopped"))
-}
-
-// followsFromLocalEtcd matches what cannot work without this cluster's etcd: its members, its
-// exports, and the peers that read it.
+// followsFromLocalEtcd matches the missing members of this cluster's etcd, and what has
+// failed for lack of it.
 func (t *triage) followsFromLocalEtcd(p api.Problem) bool {
-	switch p.ID {
-	case api.ProblemEtcdMember:
-		return true
-	case api.ProblemExport:
-		return strings.Contains(p.Message, "etcd unavailable")
-	case api.ProblemPeer:
-		return strings.Contains(p.Message, ": etcd of cluster "+t.status.Cluster+": ")
-	}
-	return false
+	return p.ID == problem.EtcdMember || p.Cause == problem.EtcdDown(t.status.Cluster)
 }
 
 // troubledPeer finds a peer that is not connected although some of its nodes respond.
 func (t *triage) troubledPeer(p *api.Peer) {
-	consequences := t.take(about(p.Name, api.ProblemPeer))
+	consequences := t.take(about(p.Name, problem.Peer))
 	if len(consequences) == 0 || len(p.Why) == 0 {
 		t.rest = append(t.rest, consequences...)
 		return
@@ -284,12 +261,12 @@ func (t *triage) troubledPeer(p *api.Peer) {
 
 	// A peer lists its root cause first.
 	cause := Cause{
-		ID: api.ProblemPeer, Title: p.Name + " is " + p.State, Detail: p.Why[0], Since: p.StateSince,
+		ID: problem.Peer, Title: p.Name + " is " + p.State, Detail: p.Why[0], Since: p.StateSince,
 		Consequences: consequences, Next: []string{"troubleshoot", p.Name},
 	}
 	if reach := t.reach(p.Name); reach.State == identity.ReachControlPlaneDown {
-		cause.Consequences = append(cause.Consequences, t.take(func(problem api.Problem) bool {
-			return problem.Cluster == p.Name && problem.Code == api.CodeAgentDown
+		cause.Consequences = append(cause.Consequences, t.take(func(other api.Problem) bool {
+			return other.Cluster == p.Name && other.Code == problem.CodeAgentDown
 		})...)
 		cause.Title = "no agent of " + p.Name + " responds"
 		cause.Detail = "its nodes still carry traffic, but changes to its pods do not arrive: check its agents"
@@ -301,37 +278,16 @@ func (t *triage) troubledPeer(p *api.Peer) {
 func (t *triage) others() {
 	for _, p := range t.rest {
 		t.causes = append(t.causes, Cause{
-			ID: p.ID, Title: p.Message, Since: p.Since, Degraded: p.Degraded, Next: strings.Fields(firstSteps[p.ID]),
+			ID: p.ID, Title: p.Message, Since: p.Since, Degraded: p.Degraded, Next: nextCommand(p.ID),
 		})
 	}
 }
 
-// firstSteps has the command that tells more about a kind of problem, if there is one.
-var firstSteps = map[string]string{
-	api.ProblemAliasConflict:    "peers",
-	api.ProblemBlocked:          "members",
-	api.ProblemBoundary:         "peers",
-	api.ProblemCertificate:      "certs",
-	api.ProblemClusterFailing:   "service list",
-	api.ProblemDNSDelegation:    "global-dns check",
-	api.ProblemDrained:          "members",
-	api.ProblemEncryption:       "encryption status",
-	api.ProblemFailOpen:         "members",
-	api.ProblemGateway:          "gateway list",
-	api.ProblemGlobalDNS:        "global-dns list",
-	api.ProblemGossip:           "members",
-	api.ProblemHostService:      "service exposed",
-	api.ProblemIPFamily:         "service list",
-	api.ProblemL7Proxy:          "l7 stats",
-	api.ProblemMismatch:         "service list",
-	api.ProblemPacketLoss:       "peers",
-	api.ProblemPathMTU:          "peers",
-	api.ProblemPeer:             "troubleshoot",
-	api.ProblemPodNetwork:       "endpoint list",
-	api.ProblemPolicy:           "policy status",
-	api.ProblemTransitDegraded:  "peers",
-	api.ProblemUnreachable:      "troubleshoot",
-	api.ProblemUnresolved:       "observe --failure unresolved",
-	api.ProblemWithheld:         "service list",
-	api.ProblemWorkloadIdentity: "svid list",
+// nextCommand returns the command that tells more about a kind of problem than the status.
+func nextCommand(id string) []string {
+	command := strings.Fields(problem.KindOf(id).Command)
+	if command[0] == "status" {
+		return nil
+	}
+	return command
 }

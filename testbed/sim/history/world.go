@@ -3,6 +3,7 @@ package history
 import (
 	"time"
 
+	"causeway/internal/problem"
 	"causeway/observe/api"
 )
 
@@ -137,14 +138,14 @@ type kindRules struct {
 var allNamespaces = NamespaceBits(func(string) bool { return true })
 
 var kinds = map[Kind]kindRules{
-	Policy: {initial: Open, access: true, exact: true, excuse: api.ProblemPolicy, files: []string{"polic"}},
+	Policy: {initial: Open, access: true, exact: true, excuse: problem.Policy, files: []string{"polic"}},
 	Control: {
-		initial: Open, access: true, exact: true, excuse: api.ProblemGateway, files: []string{"gateway", "incarnation"},
+		initial: Open, access: true, exact: true, excuse: problem.Gateway, files: []string{"gateway", "incarnation"},
 	},
 	Boundary: {initial: Open, access: true, files: []string{"boundaries", "last-known", "incarnation"}},
 	Drain:    {initial: Open, exact: true, files: []string{"drain"}},
-	Consent:  {initial: Closed, access: true, exact: true, excuse: api.ProblemPolicy, files: []string{"polic"}},
+	Consent:  {initial: Closed, access: true, exact: true, excuse: problem.Policy, files: []string{"polic"}},
 	Link:     {initial: Open, access: true, files: []string{"peers"}},
-	Export:   {initial: allNamespaces, access: true, exact: true, excuse: api.ProblemPeer, files: []string{"peers"}},
+	Export:   {initial: allNamespaces, access: true, exact: true, excuse: problem.Peer, files: []string{"peers"}},
 	Import:   {initial: allNamespaces, access: true, files: []string{"peers"}},
 }

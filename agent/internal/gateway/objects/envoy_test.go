@@ -46,7 +46,7 @@ func TestNodesSaveEnvoyObjectsWithoutSecrets(t *testing.T) {
 				store.Wipe()
 				a = startAgentOn(t, a.cfg.File, store, always)
 				time.Sleep(time.Second)
-				if lost := a.Losses(); (len(lost) > 0) != tc.secret {
+				if lost := a.Losses().Messages(); (len(lost) > 0) != tc.secret {
 					t.Fatalf("after etcd has lost its data, status has %q", lost)
 				}
 				if !tc.secret {

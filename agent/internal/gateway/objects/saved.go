@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"causeway/agent/internal/statefile"
+	"causeway/internal/problem"
 	"causeway/kvstore"
 	"causeway/kvstore/durable"
 	"causeway/lb/gateway/envoyconfig"
@@ -63,15 +64,16 @@ func (o *Objects) save(c durable.Copy) {
 }
 
 // Losses describes the objects that etcd has lost and does not get back.
-func (o *Objects) Losses() []string {
+func (o *Objects) Losses() problem.List {
 	if o.stored.Stranded() {
-		return []string{o.strandedMessage()}
+		return problem.List{problem.New(problem.Gateway, "%s", o.strandedMessage())}
 	}
 	if err := o.stored.Failure(); err != nil {
-		return []string{fmt.Sprintf("etcd lacks gateway objects that this node has, and rejects them: %v", err)}
+		return problem.List{problem.New(problem.Gateway,
+			"etcd lacks gateway objects that this node has, and rejects them: %v", err)}
 	}
 	if v := o.current(); v.state.IsListed() && len(v.lost) > 0 {
-		return []string{lostMessage(v.lost)}
+		return problem.List{problem.New(problem.Gateway, "%s", lostMessage(v.lost))}
 	}
 	return nil
 }

@@ -65,7 +65,7 @@ func TestLostSecretsMustBeAppliedOrDeleted(t *testing.T) {
 		store.Wipe()
 		a = startAgentOn(t, a.cfg.File, store, always)
 		time.Sleep(time.Second)
-		if got := a.Losses(); len(got) != 1 || !strings.Contains(got[0], "Secret/default/first, Secret/default/second") {
+		if got := a.Losses().Messages(); len(got) != 1 || !strings.Contains(got[0], "Secret/default/first, Secret/default/second") {
 			t.Errorf("status has %q", got)
 		}
 		if rows, _ := store.List(t.Context(), routing.RowsPrefix); len(rows) > 0 {

@@ -106,13 +106,16 @@ func conditionProblems(object gateway.Object) (problems []string) {
 	if text, err := json.Marshal(object); err != nil || json.Unmarshal(text, &o) != nil {
 		return nil
 	}
+
+	// Conditions often repeat a message. One that a part has also counts for the whole object.
+	type place struct{ where, message string }
+	said := map[place]bool{}
 	add := func(where string, conditions []metav1.Condition) {
 		for _, c := range conditions {
-			text := where + c.Reason + ": " + c.Message
-			if failing(c) && !slices.ContainsFunc(problems, func(p string) bool {
-				return strings.HasPrefix(p, where) && strings.HasSuffix(p, c.Message)
-			}) {
-				problems = append(problems, text)
+			if failing(c) && !said[place{where, c.Message}] {
+				said[place{where, c.Message}] = true
+				said[place{"", c.Message}] = true
+				problems = append(problems, where+c.Reason+": "+c.Message)
 			}
 		}
 	}

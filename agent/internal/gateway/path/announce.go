@@ -3,7 +3,6 @@ package path
 import (
 	"cmp"
 	"errors"
-	"fmt"
 	"maps"
 	"net/netip"
 	"slices"
@@ -14,6 +13,7 @@ import (
 	"causeway/clustermesh/gossip"
 	"causeway/datapath"
 	"causeway/identity"
+	"causeway/internal/problem"
 	"causeway/internal/wait"
 	"causeway/lb"
 	"causeway/lb/routing"
@@ -59,7 +59,7 @@ type announcer struct {
 	// yielded has the announcements that recently moved to another node.
 	yielded map[datapath.Announcement]*advert
 
-	problems      []string
+	problems      problem.List
 	announcements []api.Announcement
 	report        served.Report
 }
@@ -158,8 +158,10 @@ func (a *announcer) elect(read statedb.ReadTxn, p plan, n node, settling bool, n
 		elected[address] = o
 		vacant := o.node == "" && !a.waitUntil(o.since.Add(vacancyTime), now)
 		if vacant && o.standIn {
-			a.problems = append(a.problems, fmt.Sprintf("%s of %s is not announced, because no node is ready to "+
-				"serve it; check the status and the links of the cluster's nodes", address, owners[address]))
+			a.problems = append(a.problems, problem.New(problem.Gateway,
+				"%s of %s is not announced, because no node is ready to serve it", address, owners[address]).
+				Advise("check the status and the links of the cluster's nodes").
+				About(problem.Object, owners[address]))
 		}
 		switch {
 		case !p.Virtual[address]:
@@ -200,8 +202,10 @@ func (a *announcer) claims(read statedb.ReadTxn, n node) (map[netip.Addr]claim, 
 				continue // Its node responds anyway.
 			}
 			if why := n.reject(address); why != "" {
-				a.problems = append(a.problems, fmt.Sprintf("%s of %s is not announced: %s; give it another address",
-					address, row.Object.ID, why))
+				a.problems = append(a.problems, problem.New(problem.Gateway,
+					"%s of %s is not announced: %s", address, row.Object.ID, why).
+					Advise("give it another address").
+					About(problem.Object, row.Object.ID))
 				continue
 			}
 			c := claim{address: address, only: claims[address].only}

@@ -23,6 +23,7 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/datapath"
 	"causeway/identity"
+	"causeway/internal/problem"
 	"causeway/internal/wait"
 	"causeway/lb"
 	"causeway/lb/routing"
@@ -113,7 +114,7 @@ type Path struct {
 	reelect   atomic.Bool
 
 	mu            sync.Mutex
-	problems      []string
+	problems      problem.Latest
 	announcements []api.Announcement
 }
 
@@ -165,11 +166,7 @@ func (p *Path) Reelect() {
 func (p *Path) InitialReadiness() gossip.Readiness { return p.published }
 
 // Problems describes the addresses that are not served or not announced.
-func (p *Path) Problems() []string {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.problems
-}
+func (p *Path) Problems() problem.List { return p.problems.Problems() }
 
 // Announcements returns each address's announcer as this node sees it.
 func (p *Path) Announcements() []api.Announcement {
@@ -297,19 +294,21 @@ func (p *Path) step(read statedb.ReadTxn, complete, restored bool) (again time.T
 	problems := slices.Concat(want.problems, p.announcer.problems)
 	if err := errors.Join(servingErr, announcingErr); err != nil {
 		problems = append(problems,
-			"some Gateway or load balancer addresses may be unreachable on this node: "+err.Error())
+			problem.New(problem.Gateway,
+				"some Gateway or load balancer addresses may be unreachable on this node: %v", err))
 	}
 	if want.contested || servingErr != nil || announcingErr != nil {
 		again = wait.Earliest(again, now.Add(recheckInterval))
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for _, problem := range problems {
-		if !slices.Contains(p.problems, problem) {
-			p.cfg.Log.Warn(problem)
+	logged := p.problems.Problems().Messages()
+	for _, message := range problems.Messages() {
+		if !slices.Contains(logged, message) {
+			p.cfg.Log.Warn(message)
 		}
 	}
-	p.problems = problems
+	p.problems.Set(problems...)
 	p.announcements = p.announcer.announcements
 	return again
 }
@@ -340,7 +339,8 @@ func (p *Path) plan(read statedb.ReadTxn) (plan, node) {
 		}
 		want = newPlan(gateways, n)
 		if err != nil {
-			want.problems = append(want.problems, "Gateways may take over ports of this node's processes: "+err.Error())
+			want.problems = append(want.problems, problem.New(problem.Gateway,
+				"Gateways may take over ports of this node's processes: %v", err))
 		}
 	}
 	want.served = servedDestinations(want.GatewayPaths, p.externalIPs)

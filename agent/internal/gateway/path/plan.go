@@ -1,12 +1,12 @@
 package path
 
 import (
-	"fmt"
 	"net/netip"
 	"slices"
 
 	"causeway/datapath"
 	"causeway/internal/l4"
+	"causeway/internal/problem"
 	"causeway/lb/routing"
 )
 
@@ -44,7 +44,7 @@ type plan struct {
 	contested bool
 	// busy has the ports that are not served on the node's addresses, sorted.
 	busy     []uint16
-	problems []string
+	problems problem.List
 }
 
 func newPlan(gateways []*routing.Gateway, n node) plan {
@@ -87,9 +87,11 @@ func (p *plan) add(g *routing.Gateway, n node) {
 		// The port is still programmed, so that the Gateway takes over when the pod ends.
 		if len(own) > 0 && slices.Contains(n.hostPorts, port.Number) {
 			p.busy = append(p.busy, port.Number)
-			p.problems = append(p.problems, fmt.Sprintf(
-				"%s does not serve port %d on this node's addresses, because a pod has it as a host port; "+
-					"remove that pod or use another port", g.ID, port.Number))
+			p.problems = append(p.problems, problem.New(problem.Gateway,
+				"%s does not serve port %d on this node's addresses, because a pod has it as a host port",
+				g.ID, port.Number).
+				Advise("remove that pod or use another port").
+				About(problem.Object, g.ID))
 		}
 		// Otherwise anybody who may create a Gateway could take over SSH or the
 		// kubelet's port.
@@ -97,9 +99,11 @@ func (p *plan) add(g *routing.Gateway, n node) {
 			p.contested = true
 			if n.listening[port.Number] {
 				p.busy = append(p.busy, port.Number)
-				p.problems = append(p.problems, fmt.Sprintf(
-					"%s does not serve port %d on this node's addresses, because another process listens there; "+
-						"stop it or use another port", g.ID, port.Number))
+				p.problems = append(p.problems, problem.New(problem.Gateway,
+					"%s does not serve port %d on this node's addresses, because another process listens there",
+					g.ID, port.Number).
+					Advise("stop it or use another port").
+					About(problem.Object, g.ID))
 			} else {
 				p.Ports[netip.AddrPortFrom(a, port.Number)] = true
 			}
@@ -111,8 +115,11 @@ func (p *plan) add(g *routing.Gateway, n node) {
 func (p *plan) isReserved(g *routing.Gateway, n node, port uint16) bool {
 	reserved := slices.ContainsFunc(n.reserved, func(a netip.AddrPort) bool { return a.Port() == port })
 	if reserved {
-		p.problems = append(p.problems, fmt.Sprintf("%s does not serve port %d on this node's addresses, "+
-			"because the agent reserves it; use another port", g.ID, port))
+		p.problems = append(p.problems, problem.New(problem.Gateway,
+			"%s does not serve port %d on this node's addresses, because the agent reserves it",
+			g.ID, port).
+			Advise("use another port").
+			About(problem.Object, g.ID))
 	}
 	return reserved
 }
@@ -128,8 +135,9 @@ func (p *plan) classify(g *routing.Gateway, n node) (virtual, own []netip.Addr) 
 			continue // A local route would cut this node off from that one.
 		}
 		if why := n.reject(a); why != "" {
-			p.problems = append(p.problems, fmt.Sprintf("%s is not served at %s: %s; give it another address",
-				g.ID, a, why))
+			p.problems = append(p.problems, problem.New(problem.Gateway, "%s is not served at %s: %s", g.ID, a, why).
+				Advise("give it another address").
+				About(problem.Object, g.ID))
 			continue
 		}
 		virtual = append(virtual, a)

@@ -77,7 +77,7 @@ func TestPlan(t *testing.T) {
 		if !slices.Equal(virtual, addrs(c.virtual)) || strings.Join(ports, " ") != c.ports {
 			t.Errorf("%s: virtual IPs %v and ports %v, want [%s] and [%s]", name, virtual, ports, c.virtual, c.ports)
 		}
-		if problems := strings.Join(p.problems, "; "); !strings.Contains(problems, c.problem) ||
+		if problems := strings.Join(p.problems.Messages(), "; "); !strings.Contains(problems, c.problem) ||
 			(c.problem == "" && problems != "") {
 			t.Errorf("%s: problems are %q, want %q", name, problems, c.problem)
 		}

@@ -1,13 +1,13 @@
 package restricted
 
 import (
-	"fmt"
 	"maps"
 	"net/netip"
 	"slices"
 	"strings"
 
 	"causeway/clustermesh/table"
+	"causeway/internal/problem"
 	"causeway/lb"
 	"causeway/lb/routing"
 )
@@ -47,7 +47,7 @@ func (k *Keeper) withheldBackends() map[routing.ServicePort]map[netip.Addr]bool 
 }
 
 // Withheld describes the peers' backends that this cluster may not use.
-func (k *Keeper) Withheld() (problems []string) {
+func (k *Keeper) Withheld() (problems problem.List) {
 	k.mu.Lock()
 	withheld := slices.Collect(maps.Values(k.withheld))
 	k.mu.Unlock()
@@ -55,13 +55,13 @@ func (k *Keeper) Withheld() (problems []string) {
 	read := k.cfg.Tables.DB.ReadTxn()
 	for name := range servicesOf(withheld) {
 		for _, w := range table.Withheld(t, read, k.cfg.Cluster, t.ServicesNamed(read, name)) {
-			problems = append(problems, w.String())
+			problems = append(problems, problem.New(problem.Withheld, "%s", w).About(problem.Service, name))
 		}
 	}
-	slices.Sort(problems)
+	problems = problems.Sorted()
 	if len(problems) > maxNamed {
 		problems = append(problems[:maxNamed],
-			fmt.Sprintf("the backends of %d more service ports are not used", len(problems)-maxNamed))
+			problem.New(problem.Withheld, "the backends of %d more service ports are not used", len(problems)-maxNamed))
 	}
 	return problems
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"causeway/internal/problem"
 	"causeway/lb"
 	"causeway/lb/routing"
 )
@@ -24,7 +25,7 @@ func portOf(f lb.Frontend) routing.ServicePort {
 }
 
 // Closed describes the ports that reject all connections or requests, each with its cause.
-func (k *Keeper) Closed() (problems []string) {
+func (k *Keeper) Closed() (problems problem.List) {
 	frontends, _, _ := k.snapshot()
 	causes := map[routing.ServicePort]string{}
 	outage := k.cfg.ProxyOutage()
@@ -51,21 +52,25 @@ func (k *Keeper) Closed() (problems []string) {
 		if ids := sources[port]; len(ids) > 0 {
 			cause += " (restricted by " + some(ids) + ")"
 		}
-		problems = append(problems, fmt.Sprintf("service %s port %s is closed, because %s", port.Service, port.Port, cause))
+		problems = append(problems, problem.New(problem.L7Proxy,
+			"service %s port %s is closed, because %s", port.Service, port.Port, cause).
+			About(problem.Service, port.Service))
 	}
-	slices.Sort(problems)
+	problems = problems.Sorted()
 	if len(problems) > maxNamed {
-		problems = append(problems[:maxNamed], fmt.Sprintf("%d more service ports are closed", len(problems)-maxNamed))
+		problems = append(problems[:maxNamed], problem.New(problem.L7Proxy,
+			"%d more service ports are closed", len(problems)-maxNamed))
 	}
 	return problems
 }
 
 // Bypasses describes the ways past access controls that this node knows of and
 // cannot close.
-func (k *Keeper) Bypasses() (problems []string) {
+func (k *Keeper) Bypasses() (problems problem.List) {
 	frontends, rulesErr, resetErr := k.snapshot()
 	if names := k.unexposedServices(); len(names) > 0 && rulesErr != nil {
-		problems = append(problems, "kube-proxy may serve the excluded addresses of "+some(names)+": "+rulesErr.Error())
+		problems = append(problems, problem.New(problem.Policy,
+			"kube-proxy may serve the excluded addresses of %s: %v", some(names), rulesErr))
 	}
 	if len(frontends) == 0 {
 		return problems
@@ -79,7 +84,8 @@ func (k *Keeper) Bypasses() (problems []string) {
 		}
 	}
 	report := func(ports []string, how string) {
-		problems = append(problems, "the access control of "+some(ports)+" is not enforced "+how)
+		problems = append(problems, problem.New(problem.Policy,
+			"the access control of %s is not enforced %s", some(ports), how))
 	}
 	if len(withNodePort) > 0 {
 		report(withNodePort, "at the node ports that Cilium serves: use type ClusterIP, or set "+

@@ -115,7 +115,7 @@ func TestStatusNamesClosedPortsAndBypasses(t *testing.T) {
 			}
 		}
 		n := start(t, false, nil)
-		expect(append(n.Closed(), n.Bypasses()...))
+		expect(append(n.Closed().Messages(), n.Bypasses().Messages()...))
 		n.outage = "no room"
 		tabletest.Put(t, n.tables, n.tables.GatewayRoutes, &routing.Route{
 			ID: routing.ID{Kind: routing.KindRoutePolicy, Namespace: "default", Name: "guard"},
@@ -124,9 +124,9 @@ func TestStatusNamesClosedPortsAndBypasses(t *testing.T) {
 			},
 			Filters: []routing.Filter{{Sources: &routing.Sources{}}},
 		})
-		expect(n.Closed(), "does not serve: no room (restricted by RoutePolicy default/guard)")
+		expect(n.Closed().Messages(), "does not serve: no room (restricted by RoutePolicy default/guard)")
 		n.outage = ""
-		expect(n.Closed())
+		expect(n.Closed().Messages())
 		tabletest.Put(t, n.tables, n.tables.GatewayRoutes, &routing.Route{
 			ID: routing.ID{Kind: routing.KindEnvoyConfig, Namespace: "default", Name: "lua"},
 			Parents: []routing.Parent{
@@ -134,16 +134,16 @@ func TestStatusNamesClosedPortsAndBypasses(t *testing.T) {
 			},
 			Rules: []routing.Rule{{Closed: &routing.Closed{Status: 503, Reason: "Lua", Guards: true}}},
 		})
-		expect(n.Closed(), "its access control is invalid: Lua")
+		expect(n.Closed().Messages(), "its access control is invalid: Lua")
 
 		n = start(t, true, errors.New("no module"))
-		expect(n.Bypasses(), "node ports that Cilium serves", "no module")
+		expect(n.Bypasses().Messages(), "node ports that Cilium serves", "no module")
 		n.with(func() { n.err = nil })
 		for row := range n.tables.Frontends.All(n.tables.DB.ReadTxn()) {
 			row.Answer(&table.Status{Kind: table.Done})
 		}
 		time.Sleep(minute)
-		expect(n.Bypasses(), "Cilium")
+		expect(n.Bypasses().Messages(), "Cilium")
 	})
 }
 

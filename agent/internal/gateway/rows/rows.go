@@ -7,7 +7,6 @@ package rows
 
 import (
 	"context"
-	"fmt"
 	"log/slog"
 	"maps"
 	"slices"
@@ -18,6 +17,7 @@ import (
 	"github.com/cilium/statedb"
 
 	"causeway/clustermesh/table"
+	"causeway/internal/problem"
 	"causeway/kvstore"
 	"causeway/kvstore/journal"
 	"causeway/kvstore/standing"
@@ -241,37 +241,46 @@ func (r *Rows) remove(txn statedb.WriteTxn, key routing.Key) error {
 }
 
 // Problems describes the rows that are rejected, or that etcd has lost.
-func (r *Rows) Problems() (problems []string) {
+func (r *Rows) Problems() (problems problem.List) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	keys := slices.Sorted(maps.Keys(r.rejected))
 	for _, key := range keys[:min(len(keys), maxReported)] {
-		problems = append(problems, fmt.Sprintf("a gateway row is ignored, and its previous version, if any, "+
-			"stays in use: %.600s; check that the controller and the agents run the same release", r.rejected[key]))
+		problems = append(problems, problem.New(problem.Gateway,
+			"a gateway row is ignored, and its previous version, if any, stays in use: %.600s",
+			r.rejected[key]).
+			Advise("check that the controller and the agents run the same release").
+			About(problem.Object, key))
 	}
 	if more := len(keys) - maxReported; more > 0 {
-		problems = append(problems, fmt.Sprintf("%d more gateway rows are ignored", more))
+		problems = append(problems, problem.New(problem.Gateway, "%d more gateway rows are ignored", more))
 	}
 
 	held := !r.heldSince.IsZero() && time.Since(r.heldSince) > heldPatience && r.cfg.Store.Status().Connected
 	switch {
 	case !r.blocking.Load():
 	case r.state.IsListed() && r.distrust:
-		problems = append(problems, fmt.Sprintf("this node and etcd have both lost the Services' access controls, so it "+
-			"serves no Services: check that the controller runs; to do without them, remove %s* and restart the agent", r.cfg.File))
+		problems = append(problems, problem.New(problem.Gateway,
+			"this node and etcd have both lost the Services' access controls, so it serves no Services").
+			Fix("check that the controller runs; to do without them, remove %s* and restart the agent",
+				r.cfg.File))
 	case held || r.cfg.Store.Status().LastError != "":
-		problems = append(problems, "this node serves no Services until it has read their access controls from etcd")
+		problems = append(problems, problem.New(problem.Gateway,
+			"this node serves no Services until it has read their access controls from etcd"))
 	}
 
 	if held {
-		problems = append(problems, "etcd's gateway rows are outdated, so this node keeps its routes and access controls "+
-			"until they are written again: check that the controller runs or, outside Kubernetes, see the other problems")
+		problems = append(problems, problem.New(problem.Gateway,
+			"etcd's gateway rows are outdated, so this node keeps its routes and access controls until "+
+				"they are written again").
+			Fix("check that the controller runs or, outside Kubernetes, see the other problems").
+			Began(r.heldSince))
 	} else if r.state == standing.Lost {
-		problems = append(problems, fmt.Sprintf("etcd has lost %d gateway rows, "+
-			"which stay in use until the gateway's configuration is written again; "+
-			"nodes that join meanwhile lack their access controls; "+
-			"check that the controller runs or, outside Kubernetes, restore a backup or apply all objects again",
-			len(r.missing)))
+		problems = append(problems, problem.New(problem.Gateway,
+			"etcd has lost %d gateway rows, which stay in use until the gateway's configuration is "+
+				"written again; nodes that join meanwhile lack their access controls", len(r.missing)).
+			Advise("check that the controller runs or, outside Kubernetes, restore a backup or apply all "+
+				"objects again"))
 	}
 	return problems
 }

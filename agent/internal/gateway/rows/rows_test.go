@@ -83,7 +83,7 @@ func (n *node) expect(when string, complete bool, routes, problem string) {
 		names = append(names, row.Object.ID.Name)
 	}
 	got := strings.Join(names, " ")
-	problems := strings.Join(n.Problems(), "\n")
+	problems := strings.Join(n.Problems().Messages(), "\n")
 	if got != routes || n.Complete() != complete || !strings.Contains(problems, problem) ||
 		(problem == "" && problems != "") {
 		n.t.Fatalf("%s: routes %q, complete %v, problems %q; want %q, %v, %q",
@@ -131,7 +131,7 @@ func TestInvalidRowAffectsOnlyItself(t *testing.T) {
 		n.put(certificate.Key().String(), `{"certificate":{"key":"`+privateKey+`"}}`)
 		n.write(route("b", routing.Parent{}))
 		n.expect("with invalid rows", false, "a b", "routes/HTTPRoute/web/a")
-		if text := n.log.String() + strings.Join(n.Problems(), ""); strings.Contains(text, privateKey) {
+		if text := n.log.String() + strings.Join(n.Problems().Messages(), ""); strings.Contains(text, privateKey) {
 			t.Errorf("a message has the private key: %s", text)
 		}
 		n.write(a, certificate)

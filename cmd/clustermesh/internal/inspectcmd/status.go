@@ -13,6 +13,7 @@ import (
 	"causeway/cmd/clustermesh/internal/render"
 	"causeway/cmd/clustermesh/internal/servicecmd"
 	"causeway/internal/cilium"
+	"causeway/internal/problem"
 	"causeway/observe/api"
 
 	"github.com/spf13/cobra"
@@ -146,9 +147,9 @@ func printStatus(p *render.Printer, s *api.Status) {
 		p.Printf("peer ")
 		peer := s.Peers[i]
 		// The verdict already lists most reasons, with their IDs.
-		peer.Why = slices.DeleteFunc(slices.Clone(peer.Why), func(why string) bool {
-			return slices.Contains(s.Problems, fmt.Sprintf("peer %s is %s: %s", peer.Name, peer.State, why))
-		})
+		if reportsPeer(s, peer.Name) {
+			peer.Why = slices.DeleteFunc(slices.Clone(peer.Why), func(why string) bool { return !s.ExplainedByPath(&peer, why) })
+		}
 		peercmd.PrintPeer(p, &peer)
 		p.Printf("\n")
 	}
@@ -161,6 +162,11 @@ func printStatus(p *render.Printer, s *api.Status) {
 		p.Printf("\n")
 		p.Table(rejectionTable(p, s.Refusals))
 	}
+}
+
+// reportsPeer reports whether the reasons why a peer is not connected are among the problems.
+func reportsPeer(s *api.Status, peer string) bool {
+	return slices.ContainsFunc(s.ProblemDetails, func(p api.Problem) bool { return p.ID == problem.Peer && p.Cluster == peer })
 }
 
 // kubernetesText summarizes the node's Kubernetes connection in one line.

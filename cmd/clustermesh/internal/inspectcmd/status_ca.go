@@ -3,28 +3,35 @@ package inspectcmd
 import (
 	"context"
 	"slices"
-	"strings"
 	"time"
 
+	"github.com/spf13/cobra"
+
 	"causeway/cmd/clustermesh/internal/cli"
+	"causeway/internal/problem"
 	"causeway/k8s/install"
 	"causeway/observe/api"
-
-	"github.com/spf13/cobra"
 )
 
 // checkCA adds a missing CA Secret to a cluster's status. Agents may not read
 // Secrets, and a controller that restarts without it cannot report it.
 func checkCA(ctx context.Context, e *cli.Env, cmd *cobra.Command, s *api.Status) {
 	const name = install.AuthorityName
-	reported := slices.ContainsFunc(s.Problems, func(p string) bool { return strings.Contains(p, name) })
+	reported := slices.ContainsFunc(s.ProblemDetails, func(p api.Problem) bool {
+		return p.Code == problem.CodeCAMissing || isMissingCAOf06(p)
+	})
 	if e.Context == "" || e.IsCAMissing == nil || reported || !e.IsCAMissing(ctx, cmd, e.Context) {
 		return
 	}
+
+	missing := problem.New(problem.Etcd,
+		"the Secret %s is missing, so no pod of etcd or the controller can start", name).
+		Fix("a running controller restores it within seconds; otherwise run clustermesh kvstore "+
+			"restore BACKUP --extract-ca DIR, and kubectl create secret generic %s --from-file DIR in "+
+			"Causeway's namespace", name).
+		WithCode(problem.CodeCAMissing)
+	s.AddProblems(api.ProblemOf(missing))
 	s.OK = false
-	s.AddProblems(api.ProblemEtcd, "the Secret "+name+" is missing, so no pod of etcd or the controller can start: "+
-		"a running controller restores it within seconds; otherwise run clustermesh kvstore restore BACKUP "+
-		"--extract-ca DIR, and kubectl create secret generic "+name+" --from-file DIR in Causeway's namespace")
 }
 
 // IsCAMissing reports whether a context's CA Secret is known to be missing.

@@ -164,9 +164,7 @@ func serviceLine(p *render.Printer, e api.Event) string {
 		age = ", for at least " + p.Age(e.At)
 		e.Late = false
 	}
-
-	what, why, _ := strings.Cut(e.Describe(), ": ")
-	return strings.TrimSuffix(what+age+": "+why, ": ")
+	return e.DescribeWithAge(age)
 }
 
 // agentFlags returns the flags with which another command reaches the same agent.

@@ -82,8 +82,7 @@ func pendingProblems(s *api.Status) []string {
 		}
 	}
 	for _, p := range s.Peers {
-		named := slices.ContainsFunc(pending, func(text string) bool { return strings.Contains(text, p.Name) })
-		if p.State == render.PeerConnected || p.State == render.PeerLeft || named {
+		if p.State == render.PeerConnected || p.State == render.PeerLeft || reportsPeer(s, p.Name) {
 			continue
 		}
 		text := fmt.Sprintf("peer %s is %s", p.Name, p.State)

@@ -242,8 +242,10 @@ func linkText(c *overview.Cluster, to string) string {
 func worstLink(c *overview.Cluster, all []overview.Cluster) string {
 	worst := "-"
 	for _, to := range all {
-		if text := linkText(c, to.Name); text != "-" && text != "?" && (worst == "-" || strings.HasSuffix(text, "!")) {
-			worst = "→ " + to.Name + " " + text
+		link, known := c.Links[to.Name]
+		troubled := !link.OK || link.BrokenPairs > 0 || link.Loss >= highLossPercent
+		if known && to.Name != c.Name && (worst == "-" || troubled) {
+			worst = "→ " + to.Name + " " + linkText(c, to.Name)
 		}
 	}
 	return worst

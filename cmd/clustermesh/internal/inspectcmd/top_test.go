@@ -11,6 +11,7 @@ import (
 
 	"causeway/cmd/clustermesh/internal/clitest"
 	"causeway/cmd/clustermesh/internal/render"
+	"causeway/internal/problem"
 	"causeway/observe/api"
 	"causeway/observe/overview"
 )
@@ -46,7 +47,7 @@ func TestTopFitsTheTerminal(t *testing.T) {
 func TestTopShowsProblems(t *testing.T) {
 	views := clitest.TopViews()
 	views[0].Status.Peers[0].Out = api.Path{Known: true}
-	views[0].Status.AddProblems(api.ProblemPeer, "peer west is not connected: port 7957 is closed")
+	views[0].Status.AddProblems(api.Problem{ID: problem.Peer, Message: "peer west is not connected: port 7957 is closed"})
 	views[1].Status.Stores[0].MembersAway = 1
 	text := drawTop(&topScreen{}, views, 0, 0)
 	for _, want := range []string{"2 problems", "broken !", "2/3 !", "! east: peer west is not connected: port 7957 is closed", `! port 80 is named "http" in east and has no name in west`} {
@@ -61,7 +62,7 @@ func TestTopSuggestsTheReportingContext(t *testing.T) {
 	views := clitest.TopViews()
 	views[0].Flags = []string{"--context", "first"}
 	views[1].Flags = []string{"--context", "second"}
-	views[1].Status.AddProblems(api.ProblemGossip, "a node is down")
+	views[1].Status.AddProblems(api.Problem{ID: problem.Gossip, Message: "a node is down"})
 	if text := drawTop(&topScreen{}, views, 0, 0); !strings.Contains(text, "Next: clustermesh members --context second\n") {
 		t.Errorf("got\n%s", text)
 	}

@@ -1,10 +1,10 @@
 package peercmd
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"causeway/cmd/clustermesh/internal/cli"
@@ -24,11 +24,9 @@ func (cn connector) warnOfTrustDomain(ctx context.Context, c *api.Client, peer s
 		if err != nil || slices.ContainsFunc(w.Bundles, func(b api.TrustBundle) bool { return b.Cluster == peer }) {
 			return
 		}
-		for _, problem := range w.Problems {
-			if strings.HasPrefix(problem, api.RejectedBundle(peer)) {
-				fmt.Fprintf(cn.Err, "warning: in trust domain %s, %s\n", render.Printable(w.TrustDomain), render.Printable(problem))
-				return
-			}
+		if why := cmp.Or(w.RejectedBundles[peer], rejectedBundleOf06(w.Problems, peer)); why != "" {
+			fmt.Fprintf(cn.Err, "warning: in trust domain %s, %s\n", render.Printable(w.TrustDomain), render.Printable(why))
+			return
 		}
 	}
 }

@@ -2,6 +2,7 @@ package peercmd
 
 import (
 	"context"
+	"strings"
 
 	"causeway/internal/scope"
 	"causeway/observe/api"
@@ -17,4 +18,15 @@ func limitImportAt06(ctx context.Context, c *api.Client, peer string, now api.Ch
 	var err error
 	now.Scope, err = c.SetScope(ctx, peer, api.SetScopeRequest{Scope: scope.Scope{Import: now.Export}, KeepExport: true})
 	return now, err
+}
+
+// rejectedBundleOf06 returns the entry of api.WorkloadIdentity.RejectedBundles that an agent
+// of 0.6.0 has only among its problems.
+func rejectedBundleOf06(problems []string, peer string) string {
+	for _, message := range problems {
+		if strings.HasPrefix(message, "the trust bundle of cluster "+peer+" is rejected: ") {
+			return message
+		}
+	}
+	return ""
 }

@@ -3,15 +3,15 @@ package servicecmd
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"strings"
 
+	"github.com/spf13/cobra"
+
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/render"
+	"causeway/internal/helmvalues"
 	"causeway/observe/api"
-
-	"github.com/spf13/cobra"
 )
 
 // delegationTTL is the TTL of the printed records, in seconds. Failover does not
@@ -28,8 +28,8 @@ func NewGlobalDNSCommand(e *cli.Env) *cobra.Command {
 func enabledGlobalDNS(c *api.Client, ctx context.Context) (api.GlobalDNS, error) {
 	g, err := c.GlobalDNS(ctx)
 	if err == nil && len(g.Zones) == 0 {
-		err = errors.New("global DNS is disabled: run clustermesh upgrade --global-dns-zone ZONE or, " +
-			"without Kubernetes, set globalDNS.zones in the agents' configuration")
+		err = fmt.Errorf("global DNS is disabled: %v ZONE or, without Kubernetes, "+
+			"set globalDNS.zones in the agents' configuration", helmvalues.Run("global-dns-zone", ""))
 	}
 	return g, err
 }

@@ -12,10 +12,10 @@ import (
 	"causeway/identity/spiffe/svid"
 	"causeway/identity/spiffe/upstream"
 	"causeway/internal/installopt"
+	"causeway/internal/problem"
 	"causeway/internal/upgrade"
 	"causeway/lb/globaldns"
 	"causeway/lb/outcome"
-	"causeway/observe/api"
 	"causeway/observe/flow"
 )
 
@@ -73,7 +73,7 @@ func (g Generator) optionSchema(o installopt.Option) jsonSchema {
 
 // acknowledgeSchema also takes the removed IDs, which a release may have stored. They have no effect.
 func acknowledgeSchema() jsonSchema {
-	return installopt.ArrayOf(jsonSchema{"enum": slices.Concat(api.Limitations(), upgrade.RemovedLimitations())})
+	return installopt.ArrayOf(jsonSchema{"enum": slices.Concat(problem.Limitations(), upgrade.RemovedLimitations())})
 }
 
 // typeSchema returns the schema of a type whose Go kind does not describe its JSON.

@@ -12,7 +12,7 @@ import (
 // blamesNobody reports whether the Service looks healthy to an operator.
 func (w *world) blamesNobody() bool {
 	failing := func(e *Endpoint) bool { return e.Health().Failing }
-	return len(w.nodes[0].Failovers()) == 0 && !slices.ContainsFunc(w.port().Endpoints(), failing)
+	return len(w.nodes[0].Failovers().Messages()) == 0 && !slices.ContainsFunc(w.port().Endpoints(), failing)
 }
 
 func TestFreshProxyLeavesAHang(t *testing.T) {

@@ -1,15 +1,15 @@
 package balance
 
 import (
-	"fmt"
 	"slices"
 
+	"causeway/internal/problem"
 	"causeway/lb/l7/internal/balance/internal/results"
 )
 
 // Problems describes each port that has backends in service but no healthy one.
 // The agent itself reports ports whose backends are all quarantined.
-func (t *Table) Problems() (problems []string) {
+func (t *Table) Problems() (problems problem.List) {
 	for _, p := range t.Ports() {
 		plan := p.plan.Load()
 		if len(plan.preferred) == 0 {
@@ -25,15 +25,17 @@ func (t *Table) Problems() (problems []string) {
 		if h.Unhealthy {
 			why = "fails its health check: " + h.Reason
 		}
-		problems = append(problems, fmt.Sprintf(
-			`service %s has no healthy backend, so requests go to unhealthy ones: %s %s; see "clustermesh l7 stats %s"`,
-			p.key, e.address, why, p.key.Service))
+		problems = append(problems, problem.New(problem.L7Proxy,
+			"service %s has no healthy backend, so requests go to unhealthy ones: %s %s",
+			p.key, e.address, why).
+			Advise("see \"clustermesh l7 stats %s\"", p.key.Service).
+			About(problem.Service, p.key.Service))
 	}
 	return problems
 }
 
 // Failovers describes each port that has a cluster that fails most requests.
-func (t *Table) Failovers() (messages []string) {
+func (t *Table) Failovers() (problems problem.List) {
 	for _, p := range t.Ports() {
 		// What fails in every cluster is the application's business alone.
 		findings, moved := p.findings()
@@ -48,8 +50,11 @@ func (t *Table) Failovers() (messages []string) {
 		if len(moved) > 0 {
 			text += ", so they go to other clusters"
 		}
-		messages = append(messages,
-			fmt.Sprintf(`service %s: %s; see "clustermesh troubleshoot service/%s"`, p.key, text, p.key.Service))
+		problems = append(problems,
+			problem.New(problem.ClusterFailing, "service %s: %s", p.key, text).
+				Advise("see \"clustermesh troubleshoot service/%s\"", p.key.Service).
+				About(problem.Service, p.key.Service).
+				Degrading())
 	}
-	return messages
+	return problems
 }

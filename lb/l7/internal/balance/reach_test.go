@@ -85,7 +85,7 @@ func TestNoHealthyBackendKeepsWeightsAndAvoidsDeadNodes(t *testing.T) {
 	if by, _ := b.picks(t, 1000); !within(by["east"], 900, 1, 1000) {
 		t.Error(by)
 	}
-	if problems := b.Problems(); len(problems) != 1 || !strings.Contains(problems[0], "status 503") {
+	if problems := b.Problems().Messages(); len(problems) != 1 || !strings.Contains(problems[0], "status 503") {
 		t.Error(problems)
 	}
 	b.quarantine("west", 1, 1)

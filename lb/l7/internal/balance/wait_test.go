@@ -188,7 +188,7 @@ func TestUntestedFailoverIsNoOutage(t *testing.T) {
 	w.run(10 * time.Second)
 	w.callers = nil
 	w.run(15 * time.Second)
-	if failing, problems := w.port().FailingClusters(), w.nodes[0].Failovers(); len(failing) > 0 || len(problems) != 1 {
+	if failing, problems := w.port().FailingClusters(), w.nodes[0].Failovers().Messages(); len(failing) > 0 || len(problems) != 1 {
 		t.Errorf("%q fail, with the problems %q", failing, problems)
 	}
 }

@@ -17,6 +17,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"causeway/internal/l4"
+	"causeway/internal/problem"
 	"causeway/lb/l7/internal/balance"
 	"causeway/lb/l7/internal/observe"
 	"causeway/lb/l7/state"
@@ -159,7 +160,9 @@ func (f *Filters) reconnect(p routing.ServicePort) {
 }
 
 // Problems describes the access controls that lack a secret row or their keys.
-func (f *Filters) Problems() []string { return slices.Concat(f.secretProblems(), f.keySets.problems()) }
+func (f *Filters) Problems() problem.List {
+	return slices.Concat(f.secretProblems(), f.keySets.problems())
+}
 
 // warn logs at most once a second, since clients decide how often it is called.
 func (f *Filters) warn(message string, args ...any) {

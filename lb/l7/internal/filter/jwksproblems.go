@@ -4,10 +4,10 @@ import (
 	"cmp"
 	"fmt"
 	"iter"
-	"slices"
 	"strings"
 	"time"
 
+	"causeway/internal/problem"
 	"causeway/lb/routing"
 )
 
@@ -50,7 +50,7 @@ func keyUsesOf(row routing.ID, filters iter.Seq[*routing.Filter]) (uses []keyUse
 }
 
 // problems describes the URLs in use whose last fetch has failed.
-func (c *keySets) problems() (problems []string) {
+func (c *keySets) problems() (problems problem.List) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	failures := map[string]string{}
@@ -62,13 +62,14 @@ func (c *keySets) problems() (problems []string) {
 	for _, uses := range c.uses {
 		for _, u := range uses {
 			if text := failures[u.digest]; text != "" {
-				problems = append(problems, fmt.Sprintf("%s cannot fetch its JWKS from %s: %s; "+
-					"check the URL, and that this node can reach it", u.policy, u.url, text))
+				problems = append(problems, problem.New(problem.L7Proxy,
+					"%s cannot fetch its JWKS from %s: %s", u.policy, u.url, text).
+					Advise("check the URL, and that this node can reach it").
+					About(problem.Object, u.policy))
 			}
 		}
 	}
-	slices.Sort(problems)
-	return slices.Compact(problems)
+	return problems.Sorted()
 }
 
 // describeFailure returns the last fetch's error and its effect, or "". Only

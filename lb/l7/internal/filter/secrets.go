@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 
+	"causeway/internal/problem"
 	"causeway/lb/routing"
 )
 
@@ -58,9 +59,9 @@ func (f *Filters) findMissingSecrets() {
 }
 
 // secretProblems describes the routes that lack a secret row.
-func (f *Filters) secretProblems() []string {
+func (f *Filters) secretProblems() problem.List {
 	if problems := f.missingSecrets.Load(); problems != nil {
-		return *problems
+		return problem.Reported(problem.L7Proxy, *problems...)
 	}
 	return nil
 }

@@ -50,7 +50,7 @@ var classes = sync.OnceValue(func() map[reflect.Type]class {
 		of[api.LostCluster](): {"Cluster Why", ""},
 
 		of[api.ServiceSummary](): {"Global Detail", ""},
-		of[api.GlobalService]():  {"Name Import Clusters Problem Mismatch Serving", ""},
+		of[api.GlobalService]():  {"Name Import Clusters Problem FailedFrontend Mismatch Serving", ""},
 		of[api.Mismatch]():       {"ID Message Failing", ""},
 		of[api.BackendCount]():   {"Serving All", ""},
 		of[api.Serving]():        {"Clusters Shares Reason Code Failing", ""},
@@ -73,7 +73,7 @@ var classes = sync.OnceValue(func() map[reflect.Type]class {
 		of[lb.L7Options]():       {"Affinity Weights Failover", "*"},
 		of[lb.ClusterWeight]():   {"Cluster Weight", ""},
 
-		of[api.PolicyStatus](): {"Cluster Mode Policies Waiting Problems", "Accepted Nodes"},
+		of[api.PolicyStatus](): {"Cluster Mode Policies WaitingNodes Problems", "Accepted Nodes Waiting"},
 		of[api.Policy](): {
 			"Ref Audit Ignored Offered BetweenClusters Pending Refused", "Version Warning Shared NeedsKeys KeyProblem AwaitsKey",
 		},

@@ -1,28 +1,17 @@
 package redact
 
 import (
-	"regexp"
+	"cmp"
 	"slices"
 	"strings"
-	"sync"
 
+	"causeway/internal/problem"
 	"causeway/internal/validate"
 	"causeway/observe/api"
 )
 
 // adminOnly replaces an agent's message, which may name any namespace.
 const adminOnly = "The details require permission to list pods in all namespaces."
-
-// meshProblems concern nodes and clusters. Any other may be a namespace's.
-var meshProblems = []string{
-	api.ProblemAliasConflict, api.ProblemCertificate, api.ProblemDatapath, api.ProblemEncryption, api.ProblemEtcd,
-	api.ProblemFlowExport, api.ProblemGossip, api.ProblemKubernetes, api.ProblemL7Proxy, api.ProblemListen,
-	api.ProblemMapFull, api.ProblemBlocked, api.ProblemNodeClosed, api.ProblemPeer, api.ProblemTransit,
-	api.ProblemUnreachable, api.ProblemEtcdMember, api.ProblemDrained, api.ProblemPacketLoss, api.ProblemPathMTU,
-	api.ProblemTransitDegraded, api.ProblemClusterDrained, api.ProblemMerge,
-	api.ProblemWireGuardUnsafe, api.ProblemNotFIPS,
-	api.ProblemResourceExhausted, api.ProblemStateDir, api.ProblemCompanion, api.ProblemUnsupported,
-}
 
 // Status keeps the state of nodes and links, the user's troubled Services, and the IDs
 // of the problems that concern the mesh or name one of the user's objects.
@@ -34,7 +23,7 @@ func (v View) Status(from *api.Status) *api.Status {
 	s.Services = v.events(s.Services)
 
 	for _, p := range from.ProblemDetails {
-		if !slices.Contains(meshProblems, p.ID) && !v.isNamedIn(p.Message) {
+		if !problem.KindOf(p.ID).OfMesh && !v.isNamedIn(p.Message) {
 			continue
 		}
 
@@ -42,7 +31,7 @@ func (v View) Status(from *api.Status) *api.Status {
 		shown := api.Problem{ID: p.ID, Message: adminOnly, Degraded: p.Degraded, Cluster: p.Cluster, Since: p.Since}
 		known := func(o api.Problem) bool { return o.ID == p.ID && o.Degraded == p.Degraded && o.Cluster == p.Cluster }
 		if !slices.ContainsFunc(s.ProblemDetails, known) {
-			s.AddCoded(shown)
+			s.AddProblems(shown)
 		}
 	}
 	s.OK = len(s.Problems) == 0
@@ -56,9 +45,6 @@ func (v View) isNamedIn(message string) bool {
 	})
 }
 
-// notApplied precedes a row's error, which may name a conflicting Service.
-const notApplied = "could not be applied: "
-
 // Services keeps the user's Services.
 func (v View) Services(from *api.ServiceSummary) *api.ServiceSummary {
 	s := listed(from)
@@ -70,8 +56,10 @@ func (v View) Services(from *api.ServiceSummary) *api.ServiceSummary {
 		if hideNamesake(g.Mismatch) {
 			s.Global[i].Problem = g.Mismatch.Message
 		}
-		if start, _, found := strings.Cut(g.Problem, notApplied); found {
-			s.Global[i].Problem = start + notApplied + adminOnly
+
+		// A row's error may name a conflicting Service.
+		if frontend := cmp.Or(g.FailedFrontend, failedFrontendOf06(g.Problem)); frontend != "" {
+			s.Global[i].Problem = frontend + " could not be applied: " + adminOnly
 		}
 	}
 	if s.Detail == nil || !v.Has(s.Detail.Name.Namespace) {
@@ -106,16 +94,14 @@ func replace(message *string) {
 	}
 }
 
-// rolloutMessage matches the messages about policies that name only a node.
-var rolloutMessage = sync.OnceValue(func() *regexp.Regexp {
-	return regexp.MustCompile(`^node \S+ has (different policies$|the policy mode [a-z ]+$|no policies: )`)
-})
-
 // Policies keeps the user's policies. Cluster-wide ones are hidden.
 func (v View) Policies(from api.PolicyStatus) api.PolicyStatus {
 	s := listed(from)
 	s.Policies = keep(s.Policies, func(p api.Policy) bool { return v.Has(p.Namespace) })
-	s.Waiting = keep(s.Waiting, rolloutMessage().MatchString)
+	s.Waiting = s.WaitingNodes
+	if s.Waiting == nil {
+		s.Waiting = waitingNodesOf06(from.Waiting)
+	}
 	s.Problems = nil
 	for _, p := range s.Policies {
 		if p.Refused != "" {

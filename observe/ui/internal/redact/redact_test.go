@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"causeway/identity"
+	"causeway/internal/problem"
 	"causeway/lb"
 	"causeway/observe/api"
 	"causeway/observe/flow"
@@ -229,14 +230,15 @@ func TestCountsIgnoreOtherNamespaces(t *testing.T) {
 
 func TestStatus(t *testing.T) {
 	s := &api.Status{Cluster: "east", Announcements: []api.Announcement{{For: "secret/db"}}}
-	s.AddProblems(api.ProblemPolicy, "NetworkPolicy secret/db is not enforced")
+	s.AddProblems(api.Problem{ID: problem.Policy, Message: "NetworkPolicy secret/db is not enforced"})
 	if got := shop.Status(s); !got.OK || len(got.ProblemDetails) != 0 {
 		t.Errorf("another namespace's problem shows: %+v", got)
 	}
-	s.AddProblems(api.ProblemMapFull, "secret/a does not fit", "secret/b does not fit")
-	s.AddProblems(api.ProblemFailOpen, "shop/cart and secret/db have no backends")
+	s.AddProblems(api.Problem{ID: problem.MapFull, Message: "secret/a does not fit"})
+	s.AddProblems(api.Problem{ID: problem.MapFull, Message: "secret/b does not fit"})
+	s.AddProblems(api.Problem{ID: problem.FailOpen, Message: "shop/cart and secret/db have no backends"})
 	got := shop.Status(s)
-	check(t, got, api.ProblemMapFull, api.ProblemFailOpen)
+	check(t, got, problem.MapFull, problem.FailOpen)
 	if got.OK || len(got.Problems) != 2 {
 		t.Errorf("want one problem for each ID: %+v", got)
 	}
@@ -261,7 +263,7 @@ func TestEventsAndTroubledServices(t *testing.T) {
 func TestServicesAndPolicies(t *testing.T) {
 	conflict := api.RowStatus{Error: "secret/db has this address"}
 	summary := &api.ServiceSummary{
-		Global: []api.GlobalService{{Name: "secret/db"}, {Name: "shop/cart", Problem: "10.1.0.1:80 " + notApplied + conflict.Error}},
+		Global: []api.GlobalService{{Name: "secret/db"}, {Name: "shop/cart", Problem: "10.1.0.1:80 could not be applied: " + conflict.Error}},
 		Detail: &api.Service{
 			Name: lb.Name{Namespace: "shop", Name: "cart"}, Frontends: []api.Frontend{{Status: conflict}},
 			Backends: []api.Backend{{Status: conflict, Pod: "cart-0"}},
@@ -321,4 +323,16 @@ func TestGateways(t *testing.T) {
 	if len(got.Gateways) != 2 || got.Gateways[1].Name != Others || !reflect.DeepEqual(got.Gateways[1].Listeners, want) {
 		t.Errorf("the gateways: %+v", got.Gateways)
 	}
+}
+
+func TestRedactionDoesNotDependOnWording(t *testing.T) {
+	summary := &api.ServiceSummary{Global: []api.GlobalService{
+		{Name: "shop/cart", Problem: "reworded: secret/db has it", FailedFrontend: "10.1.0.1:80"},
+	}}
+	check(t, shop.Services(summary), "10.1.0.1:80 could not be applied")
+
+	status := api.PolicyStatus{
+		Waiting: []string{"a lags", "NetworkPolicy secret/db in west: pending"}, WaitingNodes: []string{"a lags"},
+	}
+	check(t, shop.Policies(status), "a lags")
 }

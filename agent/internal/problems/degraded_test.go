@@ -1,4 +1,4 @@
-package server
+package problems
 
 import (
 	"slices"
@@ -14,17 +14,16 @@ func TestDegradedIsWhatWorksLessWell(t *testing.T) {
 		return api.NodeLiveness{
 			Cluster: cluster, Node: name, State: identity.NodeAlive, Draining: draining}
 	}
-	degraded := func(s *api.Status) (list []string) {
-		addDegraded(s)
-		for i, p := range s.ProblemDetails {
-			if !p.Degraded || p.Message != s.Degraded[i] {
-				t.Errorf("%q has the details %+v", s.Degraded[i], p)
+	describe := func(s *api.Status) (list []string) {
+		for _, p := range degraded(s) {
+			if !p.Degraded {
+				t.Errorf("%q makes the node unhealthy", p)
 			}
-			list = append(list, p.ID+" "+p.Message)
+			list = append(list, p.ID+" "+p.Message())
 		}
 		return list
 	}
-	got := degraded(&api.Status{
+	got := describe(&api.Status{
 		Cluster: "east", Node: "node1",
 		Stores: []api.Store{{Cluster: "east", Degraded: "2 of 3 members answer"}, {Cluster: "west"}},
 		Peers: []api.Peer{
@@ -44,7 +43,7 @@ func TestDegradedIsWhatWorksLessWell(t *testing.T) {
 	if !slices.EqualFunc(got, want, strings.HasPrefix) {
 		t.Errorf("got %q", got)
 	}
-	if got := degraded(&api.Status{
+	if got := describe(&api.Status{
 		Peers: []api.Peer{{Name: "west", State: "connected", Out: api.Path{Loss: 1.9}}},
 	}); len(got) != 0 {
 		t.Errorf("one packet that was lost: %q", got)

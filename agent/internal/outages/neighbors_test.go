@@ -1,4 +1,4 @@
-package server
+package outages
 
 import (
 	"strings"
@@ -18,11 +18,11 @@ func TestSilentNeighborsAreReported(t *testing.T) {
 		node("well", identity.NodeAlive, 0), node("starting", identity.NodeAlive, time.Second),
 		node("dead", identity.NodeDead, time.Minute),
 	}
-	if got := silentNeighbors(self, nodes); got != nil {
+	if got := SilentNeighbors(self, nodes); got != nil {
 		t.Errorf("got %q, want nothing", got)
 	}
-	got := silentNeighbors(self, append(nodes, node("cut", identity.NodeAlive, time.Minute)))
-	if len(got) != 1 || !strings.HasPrefix(got[0], "east/node1 gets no reply from east/cut, which") {
+	got := SilentNeighbors(self, append(nodes, node("cut", identity.NodeAlive, time.Minute)))
+	if len(got) != 1 || !strings.HasPrefix(got[0].Message(), "east/node1 gets no reply from east/cut, which") {
 		t.Errorf("got %q", got)
 	}
 }
