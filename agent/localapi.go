@@ -38,7 +38,7 @@ func (p *localAPIPart) Start(_ context.Context, r *runner) (err error) {
 	r.api.Now = p.clock.Now
 	r.api.Tables = p.tables
 	r.api.Refusals = p.refusals
-	r.api.Problems = r.problems
+	r.api.Problems = &r.problems
 	r.problems.RegisterRules(p.tables, p.refusals)
 	r.api.RecentLog = func() []byte { return logtail.Of(p.log) }
 	r.api.FlowMetrics = func() []*dto.MetricFamily { return p.gather(r.metrics) }

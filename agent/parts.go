@@ -43,7 +43,7 @@ type task = func(ctx context.Context) error
 // runner runs parts, and collects their registrations.
 type runner struct {
 	// problems has the checks from which the status gets its problems.
-	problems *problems.Table
+	problems problems.Table
 	// reconcilers has the prune callbacks.
 	reconcilers reconcile.Group
 	// api has the handlers and status sources of the local API. Each part sets
@@ -64,7 +64,7 @@ type runner struct {
 // started, in reverse order. It returns the first error of a Start or a task,
 // joined with the errors of Close.
 func runParts(ctx context.Context, parts []part) (err error) {
-	r := &runner{problems: problems.NewTable(), metrics: prometheus.NewRegistry()}
+	r := &runner{metrics: prometheus.NewRegistry()}
 	r.tasks, r.ctx = errgroup.WithContext(ctx)
 	for _, p := range parts {
 		if err := p.Start(r.ctx, r); err != nil {

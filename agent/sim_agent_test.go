@@ -353,7 +353,7 @@ func (a *simAgent) startAPI(_ context.Context, r *runner) error {
 	r.api.Now = a.clock.Now
 	r.api.Tables = a.tables
 	r.api.Refusals = a.refusals
-	r.api.Problems = r.problems
+	r.api.Problems = &r.problems
 	r.problems.RegisterRules(a.tables, a.refusals)
 	r.problems.RegisterSection(problems.Encryption, a.encryption.enc.Section)
 	r.api.Encryption = a.encryption.enc

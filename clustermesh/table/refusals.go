@@ -22,6 +22,9 @@ const maxRefusalText = 600
 // its sender's new node entry.
 const messageTTL = 20 * time.Second
 
+// RefusedApply is the key of a rejected "clustermesh service apply".
+const RefusedApply = "service apply"
+
 // Refusal records a rejected entry and the reason.
 type Refusal struct {
 	Cluster string // source cluster

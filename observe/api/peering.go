@@ -186,6 +186,12 @@ type Plane struct {
 	Code string `json:"code,omitempty"`
 }
 
+// Values of Peer.State that are no problem.
+const (
+	PeerConnected = "connected"
+	PeerLeft      = "left"
+)
+
 // Peer is this node's current view of a peer cluster.
 type Peer struct {
 	Name string             `json:"name"`

@@ -3,7 +3,6 @@ package problems
 import (
 	"slices"
 
-	"causeway/clustermesh/peering"
 	"causeway/internal/problem"
 	"causeway/observe/api"
 )
@@ -22,7 +21,7 @@ func degraded(s *api.Status) (problems problem.List) {
 
 	for i := range s.Peers {
 		// Any other state is either reported as a problem, or intended.
-		if p := &s.Peers[i]; p.State == string(peering.Connected) {
+		if p := &s.Peers[i]; p.State == api.PeerConnected {
 			problems = append(problems, poorPaths(p)...)
 		}
 	}

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"strings"
 
-	"causeway/clustermesh/peering"
 	"causeway/internal/problem"
 	"causeway/observe/api"
 	"causeway/tunnel/transit"
@@ -14,7 +13,7 @@ import (
 func peerProblems(s *api.Status) (problems problem.List) {
 	for i := range s.Peers {
 		peer := &s.Peers[i]
-		if peer.State == string(peering.Left) {
+		if peer.State == api.PeerLeft {
 			continue // listed, but not a problem: the operator should disconnect it here too
 		}
 

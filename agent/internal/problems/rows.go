@@ -5,7 +5,6 @@ import (
 
 	"github.com/cilium/statedb"
 
-	"causeway/agent/internal/services"
 	"causeway/clustermesh/table"
 	"causeway/internal/helmvalues"
 	"causeway/internal/problem"
@@ -115,7 +114,7 @@ func listRefusals(s *api.Status, refusals *table.Refusals) problem.List {
 		s.Refusals = append(s.Refusals, api.Refusal{
 			Cluster: r.Cluster, Key: r.Key, Reason: r.Reason, Count: r.Count, Last: r.Last,
 		})
-		if r.Key != services.RefusedApply { // a rejected apply changed nothing in the mesh
+		if r.Key != table.RefusedApply { // a rejected apply changed nothing in the mesh
 			entries++
 		}
 	}

@@ -57,7 +57,7 @@ const (
 )
 
 // Table holds a node's checks. It depends on nothing, so every feature can get it at
-// construction. It is safe for concurrent use.
+// construction. The zero value has no checks, and it is safe for concurrent use.
 type Table struct {
 	mu           sync.Mutex
 	entries      []entry
@@ -68,9 +68,6 @@ type entry struct {
 	place   Place
 	section Section
 }
-
-// NewTable returns a table without checks.
-func NewTable() *Table { return &Table{} }
 
 // Register adds a feature's checks.
 func (t *Table) Register(checks ...Check) {

@@ -11,7 +11,7 @@ import (
 
 func TestChecksRunForEachStatus(t *testing.T) {
 	var found problem.List
-	table := NewTable()
+	table := new(Table)
 	table.Register(func() problem.List { return found })
 
 	for _, now := range []problem.List{nil, {problem.New(problem.Listen, "the port is taken")}, nil} {
@@ -25,7 +25,7 @@ func TestChecksRunForEachStatus(t *testing.T) {
 }
 
 func TestAcknowledgedLimitationDoesNotDegrade(t *testing.T) {
-	table := NewTable()
+	table := new(Table)
 	table.Acknowledge([]string{problem.NotFIPS})
 	table.Register(func() problem.List {
 		return problem.List{problem.New(problem.NotFIPS, "text"), problem.New(problem.ClientIPPreserved, "text")}

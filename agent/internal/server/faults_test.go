@@ -76,7 +76,7 @@ func newFaultyNode(t *testing.T) *faultyNode {
 	n := &faultyNode{t: t, Server: newIdleServer(t), began: time.Now().UTC().Add(-3 * time.Minute)}
 	n.syncEtcd()
 
-	n.checks = problems.NewTable()
+	n.checks = new(problems.Table)
 	n.checks.RegisterRules(n.Tables, n.Refusals)
 	n.checks.RegisterSection(problems.Stores, func(s *api.Status) problem.List { return n.Channels.Section(s, n.Refusals) })
 	n.checks.RegisterSection(problems.Encryption, func(s *api.Status) problem.List {

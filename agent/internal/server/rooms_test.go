@@ -75,7 +75,7 @@ func newIdleServer(t *testing.T) *Server {
 		})}
 	channels := peers.NewChannels(own)
 
-	checks := problems.NewTable()
+	checks := new(problems.Table)
 	checks.RegisterRules(tables, refusals)
 	checks.RegisterSection(problems.Stores, func(s *api.Status) problem.List { return channels.Section(s, refusals) })
 	checks.Register(func() problem.List {

@@ -49,7 +49,7 @@ func TestTransitInStatus(t *testing.T) {
 
 // statusWithTransit returns the problems of the transit links, without those of the peers.
 func statusWithTransit(t *testing.T, links *transit.Status) api.Status {
-	checks := problems.NewTable()
+	checks := new(problems.Table)
 	checks.RegisterRules(tabletest.New(t), table.NewRefusals())
 	s := api.Status{Transit: links}
 	checks.Report(&s)

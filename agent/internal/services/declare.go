@@ -46,9 +46,6 @@ type Declarer struct {
 	Kubernetes bool
 }
 
-// RefusedApply is the key of a rejected apply in Refusals.
-const RefusedApply = "service apply"
-
 // Apply declares the services in manifests. If any is rejected, none is applied.
 func (s *Declarer) Apply(ctx context.Context, manifests []byte) ([]api.ServiceResult, error) {
 	if s.Kubernetes {
@@ -57,9 +54,9 @@ func (s *Declarer) Apply(ctx context.Context, manifests []byte) ([]api.ServiceRe
 	results, err := s.applyAll(ctx, manifests)
 	switch {
 	case err == nil:
-		s.Refusals.Clear(s.Cluster.Name, RefusedApply)
+		s.Refusals.Clear(s.Cluster.Name, table.RefusedApply)
 	case api.StatusOf(err) < http.StatusInternalServerError:
-		s.Refusals.Add(s.Cluster.Name, RefusedApply, err)
+		s.Refusals.Add(s.Cluster.Name, table.RefusedApply, err)
 	}
 	return results, err
 }

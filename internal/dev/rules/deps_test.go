@@ -29,7 +29,7 @@ var heavy = []struct {
 		prefix: "k8s.io/client-go",
 		folders: []string{
 			"agent", "agent/internal/health", "agent/internal/gate", "agent/internal/gateway/objects", "agent/internal/inspectkeys",
-			"agent/internal/pods", "agent/internal/policies", "agent/internal/proxy", "agent/internal/server", "agent/internal/services", "cmd/...", "controller/...",
+			"agent/internal/pods", "agent/internal/policies", "agent/internal/proxy", "agent/internal/services", "cmd/...", "controller/...",
 			"deploy/...", "k8s/gatewaycheck", "k8s/...", "testbed", "k8s/uiaccess",
 			"agent/host/hostgroup", "agent/internal/hostservices", "testbed/saveddata/...",
 		},
