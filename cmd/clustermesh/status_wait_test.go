@@ -128,7 +128,9 @@ func TestStatusListsAPeersProblemOnce(t *testing.T) {
 	a := clitest.NewFakeAgent(t, map[string]string{"GET /v1/status": `{"problems":[` + problem + `],` +
 		`"problemDetails":[{"id":"peer-disconnected","cluster":"far","message":` + problem + `}],"peers":` + peersResponse + "}"})
 	got := runCLI(t, nil, "status", "--socket", a.Socket)
-	if strings.Count(got.out, "nothing answers") != 1 || !strings.Contains(got.out, "far/node1 [peer-disconnected]") {
+	verdict, details, _ := strings.Cut(got.out, "\nNext: ")
+	if !strings.Contains(verdict, "far/node1 [peer-disconnected]") || !strings.Contains(details, "peer far (ID 3)") ||
+		strings.Contains(details, "nothing answers") {
 		t.Errorf("got\n%s", got.out)
 	}
 }
