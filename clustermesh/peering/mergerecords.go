@@ -16,6 +16,7 @@ import (
 	"causeway/clustermesh/peering/internal/rpc"
 	"causeway/clustermesh/peering/records"
 	"causeway/internal/codec"
+	"causeway/internal/problem"
 	"causeway/internal/wait"
 	"causeway/kvstore"
 )
@@ -87,8 +88,8 @@ func (p *pendingMerges) list() (keys []string, records map[string]mergeRecord) {
 	return slices.Sorted(maps.Keys(p.records)), maps.Clone(p.records)
 }
 
-// MergeProblems returns one sentence for each unfinished merge that this cluster runs.
-func (s *Service) MergeProblems() (all []string) {
+// MergeProblems returns a problem for each unfinished merge that this cluster runs.
+func (s *Service) MergeProblems() (all problem.List) {
 	keys, pending := s.holders.merges.list()
 	for _, key := range keys {
 		r := pending[key]
@@ -104,8 +105,10 @@ func (s *Service) MergeProblems() (all []string) {
 		if r.Problem != "" {
 			rest += "; the last attempt failed and is retried: " + r.Problem
 		}
-		all = append(all, nodelink.Sanitize(fmt.Sprintf("the merge with the mesh of %s is unfinished since %s: %s",
-			r.Peer, records.FormatTime(r.Since), rest)))
+
+		detail := nodelink.Sanitize(fmt.Sprintf("the merge with the mesh of %s is unfinished since %s: %s",
+			r.Peer, records.FormatTime(r.Since), rest))
+		all = append(all, problem.New(problem.Merge, "%s", detail).About(problem.Cluster, nodelink.Sanitize(r.Peer)).Began(r.Since))
 	}
 	return all
 }

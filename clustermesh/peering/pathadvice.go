@@ -36,7 +36,7 @@ func tokenAdvice(own preflight.Side, t tokens.Token) string {
 			"and run connect in %[1]s",
 			t.Cluster, own.Info.Name)
 	}
-	return "if the clusters' nodes cannot reach each other, one cluster needs a transit port: " + preflight.HowToExpose +
+	return "if the clusters' nodes cannot reach each other, one cluster needs a transit port: " + preflight.HowToExpose() +
 		", and create the token in that cluster" + orUseHub
 }
 

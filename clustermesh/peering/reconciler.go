@@ -265,7 +265,7 @@ func (r *Reconciler) await(ctx context.Context, t *declarationState) {
 	case len(local.ownTransit()) == 0:
 		t.last = *declaration.NewStanding(declaration.ReasonWaitingForPeer,
 			"the spec has no endpoints, so cluster %s must dial this one, which has no transit address yet: %s",
-			t.Peer, preflight.HowToExpose)
+			t.Peer, preflight.HowToExpose())
 	default:
 		t.last = *declaration.NewStanding(declaration.ReasonWaitingForPeer,
 			"waiting for cluster %s to dial this one: the Peering %s there needs spec.transitEndpoints %s",

@@ -11,6 +11,7 @@ import (
 	"causeway/clustermesh/peering/records"
 	"causeway/identity"
 	"causeway/identity/pki"
+	"causeway/internal/problem"
 )
 
 // role is the part of a Service that depends on where the CA key is. It is chosen
@@ -67,7 +68,7 @@ type maintainer interface {
 	relocate(ctx context.Context, name string) error
 	settle(ctx context.Context, known records.Peer, now identity.ClusterInfo) error
 	restore(ctx context.Context, peers []records.Peer) error
-	problems() []string
+	problems() problem.List
 	changeKeys(ctx context.Context, change gossip.KeyChange) error
 	repairKeys(ctx context.Context, peer string) error
 	// restoreIntent merges a copy into etcd. One that is not accepted never will be.

@@ -247,7 +247,7 @@ func testRefused(t *testing.T, api *apitest.Server) {
 	h := newHarness(t, api, api.Kubeconfig(t, apitest.GuestToken)).run()
 	deadline := time.After(waitTimeout)
 	for {
-		problems := strings.Join(h.Problems(), "\n")
+		problems := strings.Join(h.Problems().Messages(), "\n")
 		if h.Status().Connected && strings.Contains(problems, "services cannot be read") &&
 			strings.Contains(problems, "forbidden") {
 			break

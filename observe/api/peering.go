@@ -174,7 +174,7 @@ type Path struct {
 	// From is the node that measured it, CLUSTER/NODE.
 	From    string `json:"from,omitempty"`
 	Problem string `json:"problem,omitempty"`
-	// Code is [CodeNoReply] or empty.
+	// Code is [CodeNoReply], [CodeEtcdUnreadable] or empty.
 	Code string `json:"code,omitempty"`
 }
 
@@ -185,6 +185,12 @@ type Plane struct {
 	// Code is [CodeEmptyPool] or empty.
 	Code string `json:"code,omitempty"`
 }
+
+// Values of Peer.State that are no problem.
+const (
+	PeerConnected = "connected"
+	PeerLeft      = "left"
+)
 
 // Peer is this node's current view of a peer cluster.
 type Peer struct {

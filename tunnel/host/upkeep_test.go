@@ -177,7 +177,7 @@ func TestUpkeep(t *testing.T) {
 				must(t, err)
 				must(t, netlink.AddrDel(link, &list[0]))
 				waitFor(t, "status names the address", func() bool {
-					return strings.Contains(strings.Join(n.upkeep.Problems(), "\n"), tunneltest.Self.String())
+					return strings.Contains(strings.Join(n.upkeep.Problems().Messages(), "\n"), tunneltest.Self.String())
 				})
 				must(t, netlink.AddrAdd(link, &netlink.Addr{IPNet: list[0].IPNet}))
 			}},
@@ -195,7 +195,7 @@ func TestUpkeep(t *testing.T) {
 			must(t, netlink.LinkDel(device()))
 		}
 		waitFor(t, "the other device is named", func() bool {
-			return strings.Contains(strings.Join(n.upkeep.Problems(), "\n"), "another device (bridge) has its name")
+			return strings.Contains(strings.Join(n.upkeep.Problems().Messages(), "\n"), "another device (bridge) has its name")
 		})
 		must(t, netlink.LinkDel(other))
 		waitFor(t, "the device is back", isWell)

@@ -26,7 +26,7 @@ func TestFight(t *testing.T) {
 			return nil
 		})
 		r.Finish()
-		problems := r.Problems()
+		problems := r.Problems().Messages()
 		if named := len(problems) == 1 && strings.Contains(problems[0],
 			"the route to 10.1.2.0/24 is repeatedly removed or changed"); named != (times >= contestedThreshold) {
 			t.Fatalf("after %d times the problems are %q", times, problems)
@@ -46,7 +46,7 @@ func TestFight(t *testing.T) {
 	r.Begin()
 	r.Do("route", "a route", func() error { return errors.New("no such link") })
 	r.Finish()
-	if problems := r.Problems(); len(problems) != 1 || !strings.Contains(problems[0], "no such link") {
+	if problems := r.Problems().Messages(); len(problems) != 1 || !strings.Contains(problems[0], "no such link") {
 		t.Errorf("the problems are %q", problems)
 	}
 	r.Begin()

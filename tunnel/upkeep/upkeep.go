@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"causeway/internal/problem"
 	"causeway/tunnel/internal/marks"
 	"causeway/tunnel/internal/namespace"
 	"causeway/tunnel/internal/rtnl"
@@ -54,7 +55,7 @@ func (u *Upkeep) Add(check func(*Repairs) error) { u.checks = append(u.checks, c
 
 // Problems describes objects that are missing, or that other software keeps
 // removing.
-func (u *Upkeep) Problems() []string { return u.repairs.Problems() }
+func (u *Upkeep) Problems() problem.List { return u.repairs.Problems() }
 
 // Repairs returns the number of repairs by kind.
 func (u *Upkeep) Repairs() map[string]uint64 { return u.repairs.Counts() }

@@ -19,6 +19,7 @@ import (
 	"causeway/clustermesh/reconcile"
 	"causeway/clustermesh/table"
 	"causeway/identity"
+	"causeway/internal/problem"
 	"causeway/observe/api"
 	"causeway/tunnel/wireguard"
 )
@@ -37,7 +38,7 @@ type WireGuard interface {
 	Renew(node identity.NodeName, since time.Time)
 	Retry(cluster string)
 	Stalled(node identity.NodeName) bool
-	Warnings() []string
+	Warnings() problem.List
 	Status() (wireguard.Status, error)
 	Run(ctx context.Context) error
 	Close() error

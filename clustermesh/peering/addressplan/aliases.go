@@ -14,6 +14,7 @@ import (
 
 	"causeway/clustermesh/peering/records"
 	"causeway/identity"
+	"causeway/internal/helmvalues"
 	"causeway/internal/version"
 )
 
@@ -245,6 +246,6 @@ func (p *Plan) poolExhausted(cluster string, real netip.Prefix) error {
 		uses.WriteString("; it grows once no agent of " + p.Self.Name + " runs " + version.Previous)
 	}
 	return fmt.Errorf("%s has no free /%d for the alias of %s's %s: "+
-		"add an unused CIDR to peering.aliases of %[1]s (clustermesh upgrade --aliases); the pool is %[5]v%[6]s",
-		p.Self.Name, real.Bits(), cluster, real, pool, uses.String())
+		"add an unused CIDR to peering.aliases of %[1]s (%[7]v); the pool is %[5]v%[6]s",
+		p.Self.Name, real.Bits(), cluster, real, pool, uses.String(), helmvalues.Option("aliases", ""))
 }

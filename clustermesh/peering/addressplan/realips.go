@@ -9,6 +9,7 @@ import (
 
 	"causeway/clustermesh/peering/records"
 	"causeway/identity"
+	"causeway/internal/helmvalues"
 )
 
 // PodIPs selects the addresses of a peer's pods.
@@ -27,7 +28,7 @@ func realIPsObstacle(a, b identity.ClusterInfo) string {
 	for _, c := range []identity.ClusterInfo{a, b} {
 		if len(c.KnownPodCIDRs()) == 0 {
 			return fmt.Sprintf("the pod CIDRs of %s are not known: declare them there with "+
-				"clustermesh upgrade --pod-cidr, or podCIDRs in Helm or the agents' configuration", c.Name)
+				"%v, or podCIDRs in Helm or the agents' configuration", c.Name, helmvalues.Option("pod-cidr", ""))
 		}
 	}
 	if !slices.ContainsFunc(b.KnownPodCIDRs(), func(p netip.Prefix) bool { return !records.OverlapsAny(p, a.KnownPodCIDRs()) }) {

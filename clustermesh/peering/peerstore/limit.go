@@ -10,6 +10,7 @@ import (
 	"causeway/clustermesh/peering/records"
 	"causeway/identity/pki"
 	"causeway/internal/intent"
+	"causeway/internal/problem"
 )
 
 // Every node has the intents of all former peers, so their number is bounded. A limit
@@ -53,7 +54,7 @@ var ErrTooManyIntents = fmt.Errorf("remembers %d current and former peers, which
 	"run clustermesh peers forget there for some that its status lists, and connect with a token", MaxIntents)
 
 // FormerPeersProblem warns before the limit is reached, and otherwise returns nothing.
-func FormerPeersProblem(all []State) []string {
+func FormerPeersProblem(all []State) problem.List {
 	var used int
 	var former []string
 	for _, s := range all {
@@ -68,7 +69,9 @@ func FormerPeersProblem(all []State) []string {
 	if used < MaxIntents*9/10 {
 		return nil
 	}
-	return []string{fmt.Sprintf("this cluster remembers %d current and former peers, and rejects new ones at %d: "+
-		"run clustermesh peers forget for clusters that no longer exist, such as %s",
-		used, MaxIntents, strings.Join(former, ", "))}
+	return problem.List{problem.New(problem.Peer,
+		"this cluster remembers %d current and former peers, and rejects new ones at %d",
+		used, MaxIntents).
+		Fix("run clustermesh peers forget for clusters that no longer exist, such as %s",
+			strings.Join(former, ", "))}
 }

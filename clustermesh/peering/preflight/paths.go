@@ -11,6 +11,7 @@ import (
 	"causeway/clustermesh/peering/internal/rpc"
 	"causeway/clustermesh/peering/records"
 	"causeway/identity"
+	"causeway/internal/helmvalues"
 )
 
 // The rules for the paths between two clusters, without I/O. A connect tries them.
@@ -120,7 +121,7 @@ func PathObstacle(joiner, issuer Side, choice records.PathChoice) string {
 	switch shared, overlap := sharedNode(a, b); {
 	case choice.ByTransit() && len(a.Transit)+len(b.Transit) == 0:
 		return fmt.Sprintf("neither %s nor %s exposes a transit port: %s",
-			joiner.Info.Name, issuer.Info.Name, HowToExpose)
+			joiner.Info.Name, issuer.Info.Name, HowToExpose())
 	case choice.ByTransit():
 	case a.PublicNodes+b.PublicNodes == 0:
 		return fmt.Sprintf(
@@ -133,8 +134,10 @@ func PathObstacle(joiner, issuer Side, choice records.PathChoice) string {
 	return ""
 }
 
-const HowToExpose = "expose one with clustermesh upgrade --transit loadbalancer, " +
-	"with transit.service in Helm, or with the setting peering.transitEndpoints"
+func HowToExpose() string {
+	return fmt.Sprintf("expose one with %v, with transit.service in Helm, or with the setting peering.transitEndpoints",
+		helmvalues.Option("transit", "loadbalancer"))
+}
 
 // sharedNode returns an IP that a node of each cluster has.
 func sharedNode(a, b Exposure) (netip.Addr, bool) {
