@@ -33,7 +33,11 @@ func TestInstalledConfigIsTaken(t *testing.T) {
 	}
 	o.SetDefaults()
 	// The test does not run in a pod, so it cannot read a Node.
-	text := strings.Replace(o.AgentConfig(), "kubernetes:\n  inCluster: true\n",
+	text, err := install.AgentConfig(o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	text = strings.Replace(text, "kubernetes:\n  inCluster: true\n",
 		"node: {name: node1, address: 172.29.1.11, podCIDRs: [10.1.1.0/24]}\n", 1)
 	path := filepath.Join(t.TempDir(), "agent.yaml")
 	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {

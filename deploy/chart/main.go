@@ -21,15 +21,18 @@ func main() {
 	}
 }
 
-// run recreates the directory, which removes obsolete files.
+// run empties the directories that have only generated files, and writes all such files.
 func run(dir string) error {
-	files, err := install.Chart()
+	files, err := install.GeneratedChartFiles()
 	if err != nil {
 		return err
 	}
-	if err := os.RemoveAll(dir); err != nil {
-		return err
+	for _, generated := range []string{"dashboards", "generated", "templates/generated"} {
+		if err := os.RemoveAll(filepath.Join(dir, generated)); err != nil {
+			return err
+		}
 	}
+
 	for name, content := range files {
 		path := filepath.Join(dir, name)
 		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {

@@ -57,6 +57,8 @@ type Option struct {
 	// AgentValue is written instead of the option's value, and AgentPrefix before it.
 	AgentValue  any
 	AgentPrefix string
+	// Controller passes the option to the controller, as a flag of the same name.
+	Controller bool
 }
 
 // NoField is the Field of an option that install.Options does not store.

@@ -46,7 +46,7 @@ func (c *Cluster) ensureAuthority(ctx context.Context, o Options, dry bool, repo
 		return err
 	}
 	secret := &corev1.Secret{
-		ObjectMeta: o.values().meta(AuthorityName, ""), Type: corev1.SecretTypeOpaque,
+		ObjectMeta: objectMeta(o.Namespace, AuthorityName, ""), Type: corev1.SecretTypeOpaque,
 		Data: map[string][]byte{naming.AuthorityCert: authority.CertPEM(), naming.AuthorityKey: authority.KeyPEM()},
 	}
 	if _, err := kube.Create(ctx, c.api, secret); err != nil {

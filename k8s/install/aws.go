@@ -17,10 +17,8 @@ import (
 
 // Annotations of the AWS Load Balancer Controller. Other load balancers ignore them.
 const (
-	// Without awsBothProtocols, it silently omits the UDP port.
-	awsBothProtocols = "service.beta.kubernetes.io/aws-load-balancer-enable-tcp-udp-listener"
-	awsScheme        = "service.beta.kubernetes.io/aws-load-balancer-scheme"
-	awsInternal      = "service.beta.kubernetes.io/aws-load-balancer-internal"
+	awsScheme   = "service.beta.kubernetes.io/aws-load-balancer-scheme"
+	awsInternal = "service.beta.kubernetes.io/aws-load-balancer-internal"
 )
 
 // awsWarnings describes what AWS's pod firewalls and load balancers will break.

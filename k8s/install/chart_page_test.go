@@ -44,7 +44,7 @@ func TestHelmInstallOfTheManual(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	rendered, err := engine.Engine{Strict: true}.Render(chart, values)
+	rendered, err := engine.Render(chart, values)
 	if err != nil {
 		t.Fatal(err)
 	}

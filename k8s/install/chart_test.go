@@ -10,7 +10,6 @@ import (
 	"path/filepath"
 	"reflect"
 	"strings"
-	"sync"
 	"testing"
 
 	"helm.sh/helm/v3/pkg/chart/loader"
@@ -22,16 +21,15 @@ import (
 	"causeway/observe/api"
 )
 
-// TestChartIsCurrent compares the committed chart with a generated one.
+// TestChartIsCurrent compares the chart's generated files with new ones.
 func TestChartIsCurrent(t *testing.T) {
-	files, err := Chart()
+	files, err := GeneratedChartFiles()
 	if err != nil {
 		t.Fatal(err)
 	}
-	const dir = "../../deploy/helm/causeway"
 	var there []string
-	for _, pattern := range []string{"*.yaml", "*.json", "templates/*", "dashboards/*"} {
-		names, err := filepath.Glob(filepath.Join(dir, pattern))
+	for _, pattern := range []string{"*.yaml", "*.json", "generated/*", "templates/generated/*", "dashboards/*"} {
+		names, err := filepath.Glob(filepath.Join(chartDir, pattern))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -41,7 +39,7 @@ func TestChartIsCurrent(t *testing.T) {
 		t.Errorf("%d files are there, and %d are made: run go generate ./k8s/install", len(there), len(files))
 	}
 	for name, want := range files {
-		if got, err := os.ReadFile(filepath.Join(dir, name)); err != nil || !bytes.Equal(got, want) {
+		if got, err := os.ReadFile(filepath.Join(chartDir, name)); err != nil || !bytes.Equal(got, want) {
 			t.Errorf("%s is not current (%v): run go generate ./k8s/install", name, err)
 		}
 	}
@@ -181,7 +179,7 @@ func TestChartIsTheInstallation(t *testing.T) {
 			}
 		},
 		"transit with the user's choice for AWS": func(o *Options) {
-			o.Transit = Transit{Service: "LoadBalancer", Annotations: map[string]string{awsBothProtocols: "false"}}
+			o.Transit = Transit{Service: "LoadBalancer", Annotations: map[string]string{"service.beta.kubernetes.io/aws-load-balancer-enable-tcp-udp-listener": "false"}}
 		},
 		"transit through a proxy": func(o *Options) {
 			o.Transit.TransitProxy = TransitProxy{"https://proxy.test:3128", ".corp.test,10.0.0.0/8", "login", "ca"}
@@ -276,20 +274,16 @@ func render(t *testing.T, o Options) map[string]any {
 	return objects
 }
 
-var chartFiles = sync.OnceValues(Chart)
+const (
+	chartDir  = "../../deploy/helm/causeway"
+	setupName = "causeway-setup"
+	valuesKey = "values.json"
+)
 
 // renderWith also takes values in YAML, which replace those from the options.
 func renderWith(t *testing.T, o Options, more string) (map[string]any, error) {
 	t.Helper()
-	files, err := chartFiles()
-	if err != nil {
-		t.Fatal(err)
-	}
-	var buffered []*loader.BufferedFile
-	for name, data := range files {
-		buffered = append(buffered, &loader.BufferedFile{Name: name, Data: data})
-	}
-	chart, err := loader.LoadFiles(buffered)
+	chart, err := loader.Load(chartDir)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -311,7 +305,7 @@ func renderWith(t *testing.T, o Options, more string) (map[string]any, error) {
 	if err != nil {
 		return nil, err
 	}
-	rendered, err := engine.Engine{Strict: true}.Render(chart, values)
+	rendered, err := engine.Render(chart, values)
 	if err != nil {
 		return nil, err
 	}

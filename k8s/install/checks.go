@@ -70,11 +70,7 @@ func (pf preflight) checkPermissions(ctx context.Context, o Options) error {
 	if o.Release != "" { // Helm creates the objects, as another user.
 		return nil
 	}
-	objects, err := Objects(o)
-	if err != nil {
-		return err
-	}
-	all, err := kube.Entries(objects)
+	all, err := objectEntries(o)
 	if err != nil {
 		return err
 	}

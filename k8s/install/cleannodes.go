@@ -47,7 +47,7 @@ func cleanNodes(ctx context.Context, c *Cluster, o Options, purge bool, report f
 				return err
 			}
 		}
-		cleaner := &nodeCleaner{api: c.api, rollouts: c.rollouts, v: o.values(), report: report}
+		cleaner := &nodeCleaner{api: c.api, rollouts: c.rollouts, o: o, report: report}
 		defer cleaner.releasePods(ctx)()
 		// A failure must not spare the nodes, where no pod starts until they are clean.
 		// The second pass reports it, and finds the last writes of terminating pods.
@@ -56,7 +56,7 @@ func cleanNodes(ctx context.Context, c *Cluster, o Options, purge bool, report f
 		defer cancel()
 		_ = sweep.removeMirrors(early)
 		errTaints := cleaner.removeTaints(ctx) // First, since cleaning may fail or use up the time.
-		err := cleaner.start(ctx, cleaner.v.undo(purge))
+		err := cleaner.start(ctx, undoPlan{Purge: purge})
 		if err == nil {
 			err = cleaner.finish(ctx)
 		} else {
@@ -132,11 +132,11 @@ func selectorText(component string) string {
 	return metav1.FormatLabelSelector(&metav1.LabelSelector{MatchLabels: selector(component)})
 }
 
-// nodeCleaner runs the DaemonSet of [values.undo].
+// nodeCleaner runs the DaemonSet of [undoDaemonSet].
 type nodeCleaner struct {
 	api      *apiClient
 	rollouts rolloutWaiter
-	v        values
+	o        Options
 	report   func(Step)
 
 	set kube.Entry
@@ -145,7 +145,11 @@ type nodeCleaner struct {
 }
 
 // start creates or updates the DaemonSet.
-func (nc *nodeCleaner) start(ctx context.Context, set *appsv1.DaemonSet) error {
+func (nc *nodeCleaner) start(ctx context.Context, plan undoPlan) error {
+	set, err := undoDaemonSet(nc.o, plan)
+	if err != nil {
+		return err
+	}
 	nodes, err := nc.nodes(ctx)
 	if err != nil {
 		return err
@@ -156,7 +160,7 @@ func (nc *nodeCleaner) start(ctx context.Context, set *appsv1.DaemonSet) error {
 		c.Env = append(c.Env, corev1.EnvVar{Name: EnvRuntime, Value: commonRuntime(nodes)})
 	}
 	// Without the installation's quota, GKE rejects the priority class.
-	if _, err := kube.Get[corev1.ResourceQuota](ctx, nc.api, nc.v.namespace, nc.v.priorityQuota().Name); err != nil {
+	if _, err := kube.Get[corev1.ResourceQuota](ctx, nc.api, nc.o.Namespace, quotaName); err != nil {
 		pod.PriorityClassName = ""
 	}
 	all, err := kube.Entries(kube.WithKinds([]runtime.Object{set}))
@@ -165,7 +169,7 @@ func (nc *nodeCleaner) start(ctx context.Context, set *appsv1.DaemonSet) error {
 	}
 	nc.set = all[0]
 	// An interrupted uninstall may have left it terminating.
-	if old, _ := findObject[appsv1.DaemonSet](ctx, nc.api, nc.v.namespace, undoName); old != nil &&
+	if old, _ := findObject[appsv1.DaemonSet](ctx, nc.api, nc.o.Namespace, undoName); old != nil &&
 		old.DeletionTimestamp != nil {
 		if err := nc.stop(ctx); err != nil {
 			return err
@@ -254,7 +258,7 @@ func nodeOf(p *corev1.Pod) string {
 }
 
 func (nc *nodeCleaner) poll(ctx context.Context, steps int) (p cleanProgress, err error) {
-	set, err := kube.Get[appsv1.DaemonSet](ctx, nc.api, nc.v.namespace, undoName)
+	set, err := kube.Get[appsv1.DaemonSet](ctx, nc.api, nc.o.Namespace, undoName)
 	if err != nil {
 		return p, nc.api.Explain(nc.set, err)
 	}
@@ -262,7 +266,7 @@ func (nc *nodeCleaner) poll(ctx context.Context, steps int) (p cleanProgress, er
 	if err != nil {
 		return p, err
 	}
-	pods, err := kube.List[corev1.Pod](ctx, nc.api, nc.v.namespace, metav1.ListOptions{
+	pods, err := kube.List[corev1.Pod](ctx, nc.api, nc.o.Namespace, metav1.ListOptions{
 		LabelSelector: selectorText(undoComponent),
 	})
 	if err != nil {
@@ -385,7 +389,7 @@ func (nc *nodeCleaner) releasePods(ctx context.Context) (stop func()) {
 	running.Go(func() {
 		for wait.Sleep(ctx, 2*pollInterval) {
 			// The caller's own requests report errors.
-			pods, _ := kube.List[corev1.Pod](ctx, nc.api, nc.v.namespace, metav1.ListOptions{
+			pods, _ := kube.List[corev1.Pod](ctx, nc.api, nc.o.Namespace, metav1.ListOptions{
 				LabelSelector: labelName + "=causeway",
 			})
 			pods = slices.DeleteFunc(pods, func(p corev1.Pod) bool { return p.DeletionTimestamp == nil })

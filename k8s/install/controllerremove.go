@@ -12,8 +12,6 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
-	"k8s.io/apimachinery/pkg/runtime"
-	utilruntime "k8s.io/apimachinery/pkg/util/runtime"
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/util/retry"
 
@@ -22,40 +20,8 @@ import (
 	"causeway/lb/gateway"
 )
 
-// Agents keep serving routes while the controller is down. To uninstall it, a Job
-// therefore has to delete its output.
-const (
-	cleanupName      = "causeway-controller-cleanup"
-	cleanupComponent = "cleanup"
-	// jobSeconds bounds a Job, including the time to pull its image.
-	jobSeconds = 240
-)
-
 // errCleanup means that the cleanup Job ran out of attempts or time.
 var errCleanup = errors.New("the controller's routes and addresses could not be removed")
-
-// cleanupJob deletes the routes and generated Services, and releases the pool's addresses.
-func (v values) cleanupJob() kube.Entry {
-	return v.job(cleanupName, cleanupComponent, v.controllerPod([]string{"--remove"}))
-}
-
-func (v values) job(name, component string, pod corev1.PodSpec) kube.Entry {
-	pod.RestartPolicy = corev1.RestartPolicyNever
-	v.customize(component, &pod)
-	template, err := runtime.DefaultUnstructuredConverter.ToUnstructured(&corev1.PodTemplateSpec{
-		ObjectMeta: v.podMeta(component, nil), Spec: pod,
-	})
-	utilruntime.Must(err) // It converts Kubernetes' own type.
-	job := kube.OfKind("batch/v1", "Job")
-	job.SetNamespace(v.namespace)
-	job.SetName(name)
-	job.SetLabels(labels(component))
-	job.Object["spec"] = map[string]any{
-		"template": template, "backoffLimit": int64(2), "activeDeadlineSeconds": int64(jobSeconds),
-		"ttlSecondsAfterFinished": int64(600),
-	}
-	return job
-}
 
 // removeDisabled removes a feature or the whole controller if the installed options
 // have it and the wanted ones do not. It runs before the new options are stored,
@@ -75,7 +41,7 @@ func (c *Cluster) removeDisabled(ctx context.Context, has *Options, wanted Optio
 		return nil
 	}
 	if has.Gateway.Enabled && !wanted.Gateway.Enabled {
-		if err := c.api.stopGateway(ctx, has.values(), s.Report); err != nil {
+		if err := c.api.stopGateway(ctx, has.Namespace, s.Report); err != nil {
 			return fmt.Errorf("%w; the controller is stopped: fix the cause and repeat this command", err)
 		}
 	}
@@ -89,12 +55,8 @@ func (c *Cluster) removeDisabled(ctx context.Context, has *Options, wanted Optio
 
 // stopGateway deletes the controller and its generated Services. The next controller replaces its
 // rows in one step, so the access controls of Services never lapse.
-func (c *apiClient) stopGateway(ctx context.Context, v values, report func(Step)) error {
-	controller, err := kube.Entries(kube.WithKinds([]runtime.Object{v.controller()}))
-	if err != nil {
-		return err
-	}
-	if err := c.delete(ctx, controller[0], report); err != nil {
+func (c *apiClient) stopGateway(ctx context.Context, namespace string, report func(Step)) error {
+	if err := c.delete(ctx, controllerDeployment(namespace), report); err != nil {
 		return err
 	}
 
@@ -110,11 +72,11 @@ func anyService(*corev1.Service) bool { return true }
 // obsoleteObjects returns the objects that are no longer wanted, in the
 // order of deletion.
 func obsoleteObjects(has, wanted Options) ([]kube.Entry, error) {
-	old, err := kube.Entries(kube.WithKinds(has.optionalObjects()))
+	old, err := objectEntries(has)
 	if err != nil {
 		return nil, err
 	}
-	retained, err := kube.Entries(kube.WithKinds(wanted.optionalObjects()))
+	retained, err := objectEntries(wanted)
 	slices.Reverse(old)
 	return slices.DeleteFunc(old, func(e kube.Entry) bool {
 		return slices.ContainsFunc(retained, func(k kube.Entry) bool { return k.String() == e.String() })
@@ -123,22 +85,19 @@ func obsoleteObjects(has, wanted Options) ([]kube.Entry, error) {
 
 // cleanUp stops the controller and runs the cleanup Job. It does nothing if the
 // controller's permissions are already gone.
-func (c *Cluster) cleanUp(ctx context.Context, v values, report func(Step)) error {
-	all, err := kube.Entries(kube.WithKinds([]runtime.Object{
-		v.controllerRoleBinding(), v.controller(), v.cleanupJob().Unstructured,
-	}))
+func (c *Cluster) cleanUp(ctx context.Context, o Options, report func(Step)) error {
+	job, err := cleanupJob(o)
 	if err != nil {
 		return err
 	}
-	binding := all[0]
-	controller := all[1]
-	job := all[2]
+
+	binding := kube.Named("rbac.authorization.k8s.io/v1", "RoleBinding", o.Namespace, ControllerName)
 	if _, err := c.api.Resource(binding).Get(ctx, binding.GetName(), metav1.GetOptions{}); apierrors.IsNotFound(err) {
 		return nil
 	} else if err != nil {
 		return c.api.Explain(binding, err)
 	}
-	for _, e := range []kube.Entry{controller, job} { // An earlier attempt may have left its Job.
+	for _, e := range []kube.Entry{controllerDeployment(o.Namespace), job} { // An earlier attempt may have left its Job.
 		if err := c.api.delete(ctx, e, report); err != nil {
 			return err
 		}
@@ -189,8 +148,8 @@ func condition(object *unstructured.Unstructured, kind string) (message string, 
 
 // uninstallController cleans up after the controller. A broken installation
 // must remain removable, so a failed Job is only a warning.
-func (c *Cluster) uninstallController(ctx context.Context, v values, report func(Step)) error {
-	err := c.cleanUp(ctx, v, report)
+func (c *Cluster) uninstallController(ctx context.Context, o Options, report func(Step)) error {
+	err := c.cleanUp(ctx, o, report)
 	if errors.Is(err, errCleanup) {
 		report(Step{Object: "routes", Did: Left, Text: "warning: " + err.Error()})
 	} else if err != nil {
@@ -237,4 +196,8 @@ func (c *apiClient) releaseService(ctx context.Context, s *corev1.Service, repor
 	}
 	report(Step{Object: object, Did: Deleted})
 	return nil
+}
+
+func controllerDeployment(namespace string) kube.Entry {
+	return kube.Named("apps/v1", "Deployment", namespace, ControllerName)
 }

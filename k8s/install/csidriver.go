@@ -7,21 +7,14 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
-	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/runtime"
 
 	"causeway/identity/spiffe/svid"
 	"causeway/internal/installopt"
 	"causeway/k8s/install/internal/kube"
-)
-
-const (
-	csiDriverKind = "CSIDriver"
-	podsVolume    = "kubelet-pods"
 )
 
 // csiDriver returns the name of the volume's driver, or "" if there is none.
@@ -45,66 +38,6 @@ func (w WorkloadIdentity) checkVolume(mode string) error {
 		return errors.New("--csi-driver none is not supported with --mode chained, where pods need the volume")
 	}
 	return nil
-}
-
-// csiDriverObjects returns the CSIDriver, if there is one.
-func (v values) csiDriverObjects() []runtime.Object {
-	if v.csiDriver == "" {
-		return nil
-	}
-	driver := kube.OfKind("storage.k8s.io/v1", csiDriverKind)
-	driver.SetName(v.csiDriver)
-	driver.SetLabels(labels(agentComponent))
-	driver.Object["spec"] = map[string]any{
-		"attachRequired": false, "podInfoOnMount": true, "fsGroupPolicy": "None",
-		"volumeLifecycleModes": []any{"Ephemeral"},
-	}
-	return []runtime.Object{driver.Unstructured}
-}
-
-// CSIDriverObjects returns the CSIDriver of the SVID volume, with its default name.
-func CSIDriverObjects() []runtime.Object {
-	return values{csiDriver: svid.DefaultCSIDriver}.csiDriverObjects()
-}
-
-// kubeletPaths are created if they are missing, so that a wrong directory cannot
-// keep agents, and with them the cluster, from starting.
-func (v values) kubeletPaths() []hostPath {
-	if v.csiDriver == "" {
-		return nil
-	}
-	return []hostPath{
-		{
-			name: podsVolume, path: v.kubeletDir + "/pods", at: svid.DefaultKubeletDir + "/pods",
-			kind: corev1.HostPathDirectoryOrCreate, propagation: corev1.MountPropagationBidirectional,
-		},
-		{
-			name: "kubelet-plugins", path: v.kubeletDir + "/plugins_registry",
-			at: svid.DefaultKubeletDir + "/plugins_registry", kind: corev1.HostPathDirectoryOrCreate,
-		},
-	}
-}
-
-// csiDriverEnabled is the chart's condition for the driver.
-var csiDriverEnabled = "(and " + workloadIdentityEnabled + " (ne " + valueAt("workloadIdentity.csiDriver") +
-	` "` + svid.NoCSIDriver + `"))`
-
-func csiDriverReplacements() []replacement {
-	condition := strings.ReplaceAll(csiDriverEnabled, "$", "$$")
-	optional := func(lines string) replacement {
-		return replacement{
-			regexp.MustCompile(`(?m)^( *)` + lines), "${1}{{- if " + condition + " }}\n${0}${1}{{- end }}\n",
-		}
-	}
-	value := func(name, usual string) string {
-		return fmt.Sprintf("%s | default %q", valueAt("workloadIdentity."+name), usual)
-	}
-	return []replacement{
-		optional(`- hostPath:\n *path: x-kubeletDir-x/.*\n.*\n.*\n`),
-		optional(`- mountPath: ` + svid.DefaultKubeletDir + `/.*\n(?: *mountPropagation: .*\n)?.*\n`),
-		action("x-kubeletDir-x", value("kubeletDir", svid.DefaultKubeletDir)),
-		action("x-csiDriver-x", value("csiDriver", svid.DefaultCSIDriver)+" | quote"),
-	}
 }
 
 // driverOwner reports whether a CSIDriver is ours, or that of other software such
@@ -161,3 +94,5 @@ func podsWithDriver(pods []corev1.Pod, driver string) (names []string) {
 	}
 	return names
 }
+
+const csiDriverKind = "CSIDriver"

@@ -1,29 +1,19 @@
 package install
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"strings"
 
-	corev1 "k8s.io/api/core/v1"
-	rbacv1 "k8s.io/api/rbac/v1"
-	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/util/validation"
 
 	"causeway/identity/spiffe/svid"
-	"causeway/k8s"
 )
-
-const dnsNamesRoleName = "causeway-svid-dns-names"
-
-func (w WorkloadIdentity) trustDomain(cluster string) string {
-	return cmp.Or(w.TrustDomain, svid.TrustDomain(cluster, meshName))
-}
 
 // checkSPIFFE checks the identity settings and the bundle endpoint.
 func (w WorkloadIdentity) checkSPIFFE(cluster string) error {
-	if !w.Enabled && (w.TrustDomain != "" || len(w.spiffeArgs()) > 0) {
+	hasEndpoint := w.BundleEndpointPort != 0 || w.BundleEndpointSecret != ""
+	if !w.Enabled && (hasEndpoint || w.TrustDomain+w.Granularity+w.DNSDomain != "") {
 		return errors.New("--trust-domain, --svid-granularity, --svid-dns-domain and the bundle endpoint " +
 			"require --workload-identity")
 	}
@@ -47,61 +37,4 @@ func (w WorkloadIdentity) checkSPIFFE(cluster string) error {
 		return errors.New("--bundle-endpoint-secret requires --bundle-endpoint-port")
 	}
 	return nil
-}
-
-func (w WorkloadIdentity) spiffeArgs() (args []string) {
-	if w.Granularity != "" {
-		args = append(args, "--svid-granularity="+w.Granularity)
-	}
-	if w.DNSDomain != "" {
-		args = append(args, "--svid-dns-domain="+w.DNSDomain)
-	}
-	if w.BundleEndpointPort != 0 {
-		args = append(args, fmt.Sprint("--bundle-endpoint-port=", w.BundleEndpointPort))
-	}
-	if w.BundleEndpointSecret != "" {
-		args = append(args, "--bundle-endpoint-secret="+w.BundleEndpointSecret)
-	}
-	return args
-}
-
-// spiffeTemplate is [WorkloadIdentity.spiffeArgs] as a template.
-const spiffeTemplate = `{{ with .Values.workloadIdentity.granularity }} --svid-granularity={{ . }}{{ end }}` +
-	`{{ with .Values.workloadIdentity.dnsDomain }} --svid-dns-domain={{ nospace . }}{{ end }}` +
-	`{{ with .Values.workloadIdentity.bundleEndpointPort }} --bundle-endpoint-port={{ . }}{{ end }}` +
-	`{{ with .Values.workloadIdentity.bundleEndpointSecret }} --bundle-endpoint-secret={{ nospace . }}` +
-	`{{ if not $.Values.workloadIdentity.bundleEndpointPort }}` +
-	`{{ fail "workloadIdentity.bundleEndpointSecret requires bundleEndpointPort" }}{{ end }}{{ end }}`
-
-// trustDomainTemplate is [WorkloadIdentity.trustDomain] as a template.
-const trustDomainTemplate = `{{ $usual := print (nospace .Values.clusterName) ".` + meshName + `" }}` +
-	`{{ $domain := default $usual .Values.workloadIdentity.trustDomain }}` +
-	`{{ if and (ne $domain $usual) (regexMatch "^[^.]+[.]` + meshName + `$" $domain) }}` +
-	`{{ fail "workloadIdentity.trustDomain is reserved for another cluster" }}{{ end }}{{ nospace $domain }}`
-
-// federationObjects include the controller's ConfigMap, whose data it owns, but
-// not the administrator's.
-func (v scope) federationObjects() []runtime.Object {
-	return append([]runtime.Object{&corev1.ConfigMap{ObjectMeta: v.meta(k8s.TrustBundleName, controllerComponent)}},
-		v.grant(k8s.TrustBundleName, ControllerName,
-			named(rule("", []string{"configmaps"}, "get", "patch"), k8s.TrustBundleName),
-			named(rule("", []string{"configmaps"}, "get"), k8s.FederationName),
-		)...)
-}
-
-const dnsNamesEnabled = "and " + workloadIdentityEnabled + " (.Values.workloadIdentity).dnsDomain"
-
-// dnsNamesObjects let the controller see pods' labels and ServiceExports. It watches
-// Services anyway.
-func (v scope) dnsNamesObjects() []runtime.Object {
-	return []runtime.Object{
-		v.controllerClusterRole(dnsNamesRoleName, []rbacv1.PolicyRule{
-			rule("", []string{"pods"}, "list", "watch"),
-			rule("", []string{"services"}, "get"),
-			rule("multicluster.x-k8s.io", []string{"serviceexports"}, "get", "list", "watch"),
-			named(rule("apiextensions.k8s.io", []string{"customresourcedefinitions"}, "watch"),
-				"serviceexports.multicluster.x-k8s.io"),
-		}),
-		v.controllerClusterRoleBinding(dnsNamesRoleName),
-	}
 }

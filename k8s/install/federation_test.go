@@ -35,7 +35,7 @@ func TestControllerWatchesAllPodsOnlyForDNSNames(t *testing.T) {
 		}
 		text, err := yaml.Marshal(objects)
 		if err != nil || !strings.Contains(string(text), "--trust-domain=corp") ||
-			strings.Contains(string(text), dnsNamesRoleName) != (domain != "") {
+			strings.Contains(string(text), "causeway-svid-dns-names") != (domain != "") {
 			t.Errorf("with the DNS domain %q, the objects are wrong (%v):\n%s", domain, err, text)
 		}
 	}

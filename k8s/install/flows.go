@@ -4,12 +4,8 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"path"
 	"strings"
 
-	corev1 "k8s.io/api/core/v1"
-
-	"causeway/internal/installopt"
 	"causeway/observe/flow"
 )
 
@@ -80,99 +76,10 @@ func (o *Options) checkFlows() error {
 	return nil
 }
 
-// Paths in the agent's container. The export directory is mounted below hostRoot,
-// so that it cannot hide another mount.
-const (
-	hostRoot     = "/host"
-	exportVolume = "flow-export"
-	traceVolume  = "trace-ca"
-	traceCAFile  = installopt.SecretsDir + traceVolume + "/ca.crt"
-)
-
-// otlpSecrets maps the Secrets of FlowOTLP to volumes, and their keys to the
-// agent's settings.
-var otlpSecrets = []struct {
-	value, volume string
-	files         map[string]string
-}{
-	{"caSecret", "otlp-ca", map[string]string{"caFile": "ca.crt"}},
-	{"certSecret", "otlp-cert", map[string]string{"certFile": "tls.crt", "keyFile": "tls.key"}},
-	{"headersSecret", "otlp-headers", map[string]string{"headersFile": "headers"}},
-}
-
-// flowsText is the "flows" section, which starts a line. It is empty by default.
-// Keys are sorted, as in the chart, so that both give the same configuration hash.
-func (f Flows) flowsText() string {
-	if p := &f.Export.File.Path; *p != "" {
-		*p = hostRoot + *p
-	}
-	if f.Enabled != nil && *f.Enabled {
-		f.Enabled = nil
-	}
-	var section map[string]any
-	if err := json.Unmarshal([]byte(jsonText(f)), &section); err != nil {
-		panic(err) // It was just encoded.
-	}
-	if len(section) == 0 {
-		return ""
-	}
-	export, _ := section["export"].(map[string]any)
-	otlp, _ := export["otlp"].(map[string]any)
-	for _, s := range otlpSecrets {
-		if otlp[s.value] == nil {
-			continue
-		}
-		delete(otlp, s.value)
-		for setting, key := range s.files {
-			otlp[setting] = installopt.SecretsDir + s.volume + "/" + key
-		}
-	}
-	return "\nflows: " + jsonText(section)
-}
-
-// proxyText continues the "proxy" section.
-func (t Tracing) proxyText() (text string) {
-	if t.Endpoint != "" {
-		text = "\n  otlpEndpoint: " + jsonText(t.Endpoint)
-	}
-	if t.CASecret != "" {
-		text += "\n  otlpCAFile: " + traceCAFile
-	}
-	if t.SampleRate != nil {
-		text += "\n  traceSampleRate: " + jsonText(*t.SampleRate)
-	}
-	return text
-}
-
 func jsonText(value any) string {
 	text, err := json.Marshal(value)
 	if err != nil {
 		panic(err) // Check rejects NaN.
 	}
 	return string(text)
-}
-
-// volumes returns the agent's additional volumes and their mounts. The Secrets
-// are optional: a missing one must stop the export, and not the node's network.
-func (f Flows) volumes(t Tracing) (volumes []corev1.Volume, mounts []corev1.VolumeMount) {
-	if file := f.Export.File.Path; file != "" {
-		source := corev1.HostPathVolumeSource{Path: path.Dir(file), Type: new(corev1.HostPathDirectoryOrCreate)}
-		volumes = append(volumes, corev1.Volume{
-			Name: exportVolume, HostPath: &source,
-		})
-		mounts = append(mounts, corev1.VolumeMount{Name: exportVolume, MountPath: hostRoot + source.Path})
-	}
-	addSecret := func(volume, name string) {
-		if name == "" {
-			return
-		}
-		source := corev1.SecretVolumeSource{SecretName: name, Optional: new(true), DefaultMode: new(int32(0o400))}
-		volumes = append(volumes, corev1.Volume{Name: volume, Secret: &source})
-		mounts = append(mounts, corev1.VolumeMount{Name: volume, MountPath: installopt.SecretsDir + volume, ReadOnly: true})
-	}
-	for _, s := range otlpSecrets {
-		addSecret(s.volume, installopt.FieldAt(f.Export.OTLP, s.value).String())
-	}
-	addSecret(traceVolume, t.CASecret)
-	return volumes, mounts
 }

@@ -81,7 +81,7 @@ func TestChartTakesTheSampleRateAsAString(t *testing.T) {
 // Agents of the previous release reject unknown fields, which would break a rollback.
 func TestDefaultsAddNothingToTheConfiguration(t *testing.T) {
 	o := testOptions()
-	if config := o.AgentConfig(); strings.Contains(config, "flows") || strings.Contains(config, "trace") ||
+	if config := configOf(t, o); strings.Contains(config, "flows") || strings.Contains(config, "trace") ||
 		strings.Contains(config, "hubble") {
 		t.Errorf("the default configuration is:\n%s", config)
 	}

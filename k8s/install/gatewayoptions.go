@@ -53,37 +53,3 @@ func (o *Options) checkGateway() error {
 	}
 	return nil
 }
-
-// controllerArgs returns the controller's flags for the enabled features.
-func (o *Options) controllerArgs() (args []string) {
-	if o.Gateway.Enabled {
-		g := o.Gateway
-		setDefault(&g.Addresses, gateway.LoadBalancer)
-		setDefault(&g.IngressMode, IngressShared)
-		args = []string{"--gateway", "--gateway-addresses=" + string(g.Addresses), "--ingress-mode=" + g.IngressMode}
-	}
-	args = append(args, poolArgs(o.AddressPool)...)
-	if o.hasNodeAPI() {
-		args = append(args, nodeAPIFlag)
-	}
-	if o.Ports.NodeAPI != 0 {
-		args = append(args, fmt.Sprint("--node-api-port=", o.Ports.NodeAPI))
-	}
-	if o.Ports.Holder != 0 {
-		args = append(args, fmt.Sprint("--holder-port=", o.Ports.Holder))
-	}
-	args = slices.Concat(args, o.credentialsArgs(), o.tlsInspectionArgs(), o.issuerArgs(), o.clientSecretArgs())
-	args = append(args, o.GlobalDNS.controllerArgs()...)
-	args = append(args, nodeCIDRArgs(o)...)
-	args = append(args, o.WorkloadIdentity.JWT.controllerArgs()...)
-	return append(args, o.WorkloadIdentity.controllerArgs(o.ClusterName)...)
-}
-
-const poolFlag = "--address-pool="
-
-func poolArgs(entries []string) (args []string) {
-	for _, entry := range entries {
-		args = append(args, poolFlag+entry)
-	}
-	return args
-}

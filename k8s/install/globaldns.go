@@ -4,23 +4,16 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"maps"
 	"net/netip"
-	"reflect"
 	"slices"
-	"strings"
 	"time"
 
-	corev1 "k8s.io/api/core/v1"
 	apivalidation "k8s.io/apimachinery/pkg/api/validation"
-	"k8s.io/apimachinery/pkg/runtime"
-	"k8s.io/apimachinery/pkg/util/intstr"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 
 	"causeway/internal/installopt"
 	"causeway/internal/ports"
 	"causeway/internal/validate"
-	"causeway/k8s"
 	"causeway/lb/globaldns"
 )
 
@@ -33,7 +26,6 @@ const (
 )
 
 const (
-	globalDNSComponent = "global-dns"
 	// These limits are the agent's.
 	maxDNSZones, maxDNSZoneLength, maxDNSRate = installopt.MaxDNSZones, 180, installopt.MaxDNSRate
 )
@@ -78,7 +70,7 @@ func (g GlobalDNS) port() int {
 
 func (g GlobalDNS) check() error {
 	switch ttl, err := time.ParseDuration(cmp.Or(g.TTL, "0s")); {
-	case len(g.Zones) == 0 && (len(g.settings()) > 0 || g.Mode != "" || g.Port != 0 || len(g.Annotations) > 0):
+	case len(g.Zones) == 0 && jsonText(g) != "{}":
 		return errors.New("the other --global-dns-* flags require --global-dns-zone")
 	case !slices.Contains([]string{"", GlobalDNSLoadBalancer, GlobalDNSNodes}, g.Mode):
 		return fmt.Errorf("--global-dns-mode %q: want %s or %s", g.Mode, GlobalDNSLoadBalancer, GlobalDNSNodes)
@@ -134,68 +126,6 @@ func (g GlobalDNS) checkAddresses() error {
 		return fmt.Errorf("--global-dns-resolver: %w", err)
 	}
 	return nil
-}
-
-// settings returns the agents' settings that are not zero.
-func (g GlobalDNS) settings() map[string]any {
-	section := map[string]any{}
-	for key := range agentSettings("globalDNS") {
-		if v := installopt.FieldAt(g, key); !v.IsZero() && (v.Kind() != reflect.Slice || v.Len() > 0) {
-			section[key] = v.Interface()
-		}
-	}
-	return section
-}
-
-// configText is the agent's "globalDNS" section, which starts a line. It is empty
-// by default.
-func (g GlobalDNS) configText() string {
-	if len(g.Zones) == 0 {
-		return ""
-	}
-	section := g.settings()
-	if g.balanced() {
-		section["listen"] = fmt.Sprint(":", g.port())
-	}
-	return "\nglobalDNS: " + jsonText(section)
-}
-
-func (g GlobalDNS) controllerArgs() []string {
-	if len(g.Zones) == 0 {
-		return nil
-	}
-	return []string{"--global-dns-zone=" + strings.Join(g.Zones, ",")}
-}
-
-func (o *Options) globalDNSObjects() []runtime.Object {
-	if !o.GlobalDNS.balanced() {
-		return nil
-	}
-	annotations := map[string]string{awsBothProtocols: "true"}
-	maps.Copy(annotations, o.GlobalDNS.Annotations)
-	v := scope{o.Namespace}
-	return append(v.globalDNSAccess(), v.globalDNSService(o.GlobalDNS.port(), annotations))
-}
-
-// globalDNSService has no selector, because the controller writes its endpoints. Its
-// traffic policy preserves resolvers' IPs, which the rate limit needs.
-func (v scope) globalDNSService(port int, annotations map[string]string) *corev1.Service {
-	service := &corev1.Service{ObjectMeta: v.meta(k8s.GlobalDNSService, globalDNSComponent), Spec: corev1.ServiceSpec{
-		Type: corev1.ServiceTypeLoadBalancer, ExternalTrafficPolicy: corev1.ServiceExternalTrafficPolicyLocal,
-		IPFamilyPolicy: new(corev1.IPFamilyPolicyPreferDualStack),
-		Ports: []corev1.ServicePort{
-			{Name: "dns-tcp", Port: 53, Protocol: corev1.ProtocolTCP, TargetPort: intstr.FromInt32(int32(port))},
-			{Name: "dns", Port: 53, Protocol: corev1.ProtocolUDP, TargetPort: intstr.FromInt32(int32(port))},
-		},
-	}}
-	service.Annotations = annotations
-	return service
-}
-
-func (v scope) globalDNSAccess() []runtime.Object {
-	const name = k8s.GlobalDNSService
-	endpoints := rule("discovery.k8s.io", []string{"endpointslices"}, "create", "patch")
-	return v.grant(name, ControllerName, named(endpoints, name+"-ipv4", name+"-ipv6"))
 }
 
 // awsWarnings describes what AWS's load balancers do with the Service.

@@ -58,11 +58,7 @@ func (c *Cluster) HandOver(ctx context.Context, namespace string, h Handover, re
 	if err != nil {
 		return err
 	}
-	objects, err := Objects(*o)
-	if err != nil {
-		return err
-	}
-	all, err := kube.Entries(objects)
+	all, err := objectEntries(*o)
 	if err != nil {
 		return err
 	}

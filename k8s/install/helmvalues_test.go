@@ -15,7 +15,7 @@ func withPodSettings(o *Options) {
 	o.ControllerReplicas, o.MTU, o.AgentUpdateStrategy = 3, 1400, ParseUpdateStrategy("2")
 	for name, w := range o.Workloads() {
 		w.PodLabels = map[string]string{"team": name, "tier": "1", labelComponent: "other"}
-		w.PodAnnotations = map[string]string{"example.com/note": `a: "b", {{c}}`, annotationConfig: "other"}
+		w.PodAnnotations = map[string]string{"example.com/note": `a: "b", {{c}}`, "causeway.io/config": "other"}
 		w.PriorityClassName = name + "-class"
 	}
 }

@@ -24,6 +24,9 @@ import (
 // brief failure does not reject an image.
 const pullPatience = 35 * time.Second
 
+// podDeadline is that of the check's pod, and includes the time to pull its image.
+const podDeadline = 4 * time.Minute
+
 // errBrokenImage means that a node has tried the image, and could not pull or run it.
 var errBrokenImage = errors.New("does not run")
 
@@ -113,17 +116,12 @@ func (c *Cluster) CheckRollbackImage(ctx context.Context, o Options) (string, er
 
 // imageVersion has a pod print the version of the options' image.
 func (c *apiClient) imageVersion(ctx context.Context, o Options) (string, error) {
-	v := o.values()
-	pod := &corev1.Pod{ObjectMeta: v.podMeta(cleanupComponent, nil), Spec: v.unprivilegedPod("check", []string{"version"})}
-	v.customize(cleanupComponent, &pod.Spec)
-	pod.GenerateName = "causeway-image-check-"
-	pod.Namespace = o.Namespace
-	pod.Spec.RestartPolicy = corev1.RestartPolicyNever
-	pod.Spec.ActiveDeadlineSeconds = new(int64(jobSeconds))
-	pod.Spec.ServiceAccountName = StoreName
-	pod.Spec.AutomountServiceAccountToken = new(false)
+	pod, err := imageCheckPod(o)
+	if err != nil {
+		return "", err
+	}
 
-	pod, err := kube.Create(ctx, c, pod)
+	pod, err = kube.Create(ctx, c, pod)
 	if err != nil {
 		return "", fmt.Errorf("the image %s is not verified: create a pod: %w", o.Image, err)
 	}
@@ -151,7 +149,7 @@ func (c *apiClient) imageVersion(ctx context.Context, o Options) (string, error)
 
 // outputOf waits until a pod has succeeded, and returns its log.
 func (c *apiClient) outputOf(ctx context.Context, namespace, name string) (string, error) {
-	ctx, cancel := context.WithTimeout(ctx, jobSeconds*time.Second)
+	ctx, cancel := context.WithTimeout(ctx, podDeadline)
 	defer cancel()
 
 	var firstFailedPull time.Time

@@ -103,7 +103,7 @@ func (c *Cluster) Install(ctx context.Context, o Options, s Settings) error {
 	if err := c.api.checkAuthority(ctx, o.Namespace); err != nil {
 		return err
 	}
-	objects, err := Objects(o)
+	objects, err := allObjects(o)
 	if err != nil {
 		return err
 	}

@@ -454,8 +454,9 @@ func TestAPIServer(t *testing.T) {
 // TestRulesAreTheLeast lists the permissions that an agent must never get, so
 // that any extension needs a review here.
 func TestRulesAreTheLeast(t *testing.T) {
+	mirror := objectOf[rbacv1.ClusterRole](t, testOptions(), "ClusterRole", mirrorRoleName)
 	for _, rule := range AgentRules() {
-		for _, generated := range mirrorRules() {
+		for _, generated := range mirror.Rules {
 			if slices.Contains(rule.Resources, generated.Resources[0]) &&
 				slices.ContainsFunc(rule.Verbs, func(verb string) bool { return slices.Contains(generated.Verbs, verb) }) {
 				t.Errorf("agents may %v %v", rule.Verbs, rule.Resources)

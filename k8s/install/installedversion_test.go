@@ -32,13 +32,8 @@ func podWith(spec corev1.PodSpec, ready corev1.ConditionStatus) corev1.Pod {
 	return corev1.Pod{Spec: spec, Status: corev1.PodStatus{Conditions: conditions}}
 }
 
-func currentPod(component string) corev1.Pod {
-	o := testOptions()
-	v := o.values()
-	return podWith(map[string]corev1.PodSpec{
-		agentComponent: v.agent().Spec.Template.Spec, storeComponent: v.store().Spec.Template.Spec,
-		controllerComponent: v.controller().Spec.Template.Spec,
-	}[component], corev1.ConditionTrue)
+func currentPod(t *testing.T, component string) corev1.Pod {
+	return podWith(podOf(t, testOptions(), component).Spec, corev1.ConditionTrue)
 }
 
 func unsupportedPod(ready corev1.ConditionStatus) corev1.Pod {
@@ -63,7 +58,7 @@ func (in installation) serve(t *testing.T) *Cluster {
 		case AgentName:
 			w.Write([]byte(jsonText(agents)))
 		case "pods":
-			w.Write([]byte(jsonText(in.list(r.URL.Query().Get("labelSelector")))))
+			w.Write([]byte(jsonText(in.list(t, r.URL.Query().Get("labelSelector")))))
 		default:
 			http.NotFound(w, r)
 		}
@@ -77,7 +72,7 @@ func (in installation) serve(t *testing.T) *Cluster {
 	return c
 }
 
-func (in installation) list(selector string) corev1.PodList {
+func (in installation) list(t *testing.T, selector string) corev1.PodList {
 	list := corev1.PodList{APIVersion: "v1", Kind: "PodList"}
 	for component := range templateMarks {
 		if selector != selectorText(component) {
@@ -85,7 +80,7 @@ func (in installation) list(selector string) corev1.PodList {
 		}
 		pods, replaced := in.pods[component]
 		if !replaced {
-			pods = []corev1.Pod{currentPod(component)}
+			pods = []corev1.Pod{currentPod(t, component)}
 		}
 		list.Items = pods
 	}
@@ -108,7 +103,7 @@ func wantVersionRejected(t *testing.T, name string, err error, rejected bool) {
 func TestVersionOfObjects(t *testing.T) {
 	old := unsupportedPod(corev1.ConditionTrue)
 	stopped := unsupportedPod(corev1.ConditionFalse)
-	controller := currentPod(controllerComponent)
+	controller := currentPod(t, controllerComponent)
 	for name, c := range map[string]struct {
 		installation
 		rejected bool
@@ -125,7 +120,7 @@ func TestVersionOfObjects(t *testing.T) {
 		"an old controller that is down":     {withPods(controllerComponent, stopped), true},
 		"an unfinished upgrade":              {withPods(controllerComponent, controller, old), true},
 		"an old agent":                       {withPods(agentComponent, old), true},
-		"an old member of etcd":              {withPods(storeComponent, currentPod(storeComponent), old), true},
+		"an old member of etcd":              {withPods(storeComponent, currentPod(t, storeComponent), old), true},
 	} {
 		wantVersionRejected(t, name, c.serve(t).CheckVersion(t.Context(), DefaultNamespace), c.rejected)
 	}

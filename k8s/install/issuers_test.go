@@ -43,7 +43,7 @@ func TestIssuersGetOnlyTheirOwnAccess(t *testing.T) {
 			t.Fatal(err)
 		}
 		text, err := yaml.Marshal(objects)
-		token := strings.Contains(string(text), vaultVolume)
+		token := strings.Contains(string(text), "vault-token")
 		role := strings.Contains(string(text), "certificaterequests")
 		if err != nil || token != (issuer == testVaultURL) || role != (issuer == testCertManagerURL) {
 			t.Errorf("%q: Vault's token %t, CertificateRequests %t, %v", issuer, token, role, err)

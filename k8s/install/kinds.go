@@ -2,9 +2,7 @@ package install
 
 import (
 	"maps"
-	"slices"
 
-	rbacv1 "k8s.io/api/rbac/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	utilruntime "k8s.io/apimachinery/pkg/util/runtime"
 
@@ -33,26 +31,11 @@ func ownedCRD(k kinds.Kind) kube.Entry {
 	return crd
 }
 
-// watchRules let a user watch kinds, and patch the statuses that it writes.
-func watchRules(user kinds.Users, all kinds.List) (rules []rbacv1.PolicyRule) {
-	for ; len(all) > 0; all = all.NotIn(all[0].Group) {
-		group := all[0].Group
-		rules = append(rules, rule(group, all.In(group).Resources(""), "list", "watch"))
-		if written := all.In(group).Where(func(k kinds.Kind) bool { return k.Status&user != 0 }); len(written) > 0 {
-			rules = append(rules, rule(group, written.Resources("/status"), "patch"))
-		}
+// retainAnnotations stop Helm, Argo CD and Flux from deleting an object that holds
+// users' data.
+func retainAnnotations() map[string]string {
+	return map[string]string{
+		"helm.sh/resource-policy": "keep", "argocd.argoproj.io/sync-options": "Prune=false,Delete=false",
+		"kustomize.toolkit.fluxcd.io/prune": "disabled",
 	}
-	return rules
-}
-
-// crdRules let a watcher wait for CRDs that are not installed. It reads an owned one
-// to tell whether an object was deleted by itself, or with its CRD.
-func crdRules(all kinds.List) []rbacv1.PolicyRule {
-	allow := func(owned bool, verbs ...string) rbacv1.PolicyRule {
-		names := all.Where(func(k kinds.Kind) bool { return k.Owned() == owned }).CRDNames()
-		return named(rule("apiextensions.k8s.io", []string{"customresourcedefinitions"}, verbs...), names...)
-	}
-	// A rule without names would cover all CRDs.
-	return slices.DeleteFunc([]rbacv1.PolicyRule{allow(true, "get", "watch"), allow(false, "watch")},
-		func(r rbacv1.PolicyRule) bool { return len(r.ResourceNames) == 0 })
 }

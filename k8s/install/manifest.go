@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 
+	"k8s.io/apimachinery/pkg/runtime"
 	"sigs.k8s.io/yaml"
 
 	"causeway/k8s/install/internal/kube"
@@ -25,11 +26,7 @@ func manifest(o Options, filter func([]kube.Entry) []kube.Entry) ([]byte, error)
 	if err := o.Check(); err != nil {
 		return nil, err
 	}
-	objects, err := Objects(o)
-	if err != nil {
-		return nil, err
-	}
-	all, err := kube.Entries(objects)
+	all, err := objectEntries(o)
 	if err != nil {
 		return nil, err
 	}
@@ -51,3 +48,10 @@ func documents(all []kube.Entry) ([]byte, error) {
 	}
 	return out.Bytes(), nil
 }
+
+// Objects returns an installation's objects in creation order, except for the CA's Secret.
+// The options must have passed Check.
+func Objects(o Options) ([]runtime.Object, error) { return allObjects(o) }
+
+// AgentConfig returns the configuration that all agents of an installation share.
+func AgentConfig(o Options) (string, error) { return renderAgentConfig(o) }

@@ -1,7 +1,6 @@
 package install
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -37,13 +36,4 @@ func (o *Options) checkMasquerade() error {
 		}
 	}
 	return nil
-}
-
-// text is JSON, which is YAML too.
-func (m Masquerade) text() string {
-	text, err := json.Marshal(m)
-	if err != nil {
-		panic(err) // a bool and prefixes always marshal
-	}
-	return string(text)
 }

@@ -6,53 +6,10 @@ import (
 	rbacv1 "k8s.io/api/rbac/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
-	"sigs.k8s.io/mcs-api/pkg/apis/v1beta1"
 
 	"causeway/k8s"
 	"causeway/k8s/install/internal/kube"
 )
-
-// mirrorRoleName names the ClusterRole of agents that do not write through the
-// controller, because the installation has no node API.
-const mirrorRoleName = "causeway-agent-mirror"
-
-// mirrorRules are for mirrored EndpointSlices, derived Services and ServiceImports.
-// Server-side apply needs "patch", and "create" for new objects.
-func mirrorRules(more ...string) []rbacv1.PolicyRule {
-	verbs := append([]string{"create", "patch", "delete"}, more...)
-	return []rbacv1.PolicyRule{
-		rule("", []string{"services"}, verbs...),
-		rule("discovery.k8s.io", []string{"endpointslices"}, verbs...),
-		rule(v1beta1.GroupName, []string{v1beta1.ServiceImportPluralName}, verbs...),
-	}
-}
-
-// agentWriteRoles returns the unbound ClusterRole, and the Role for Boot.SetShared.
-func agentWriteRoles(v values) []runtime.Object {
-	return append(
-		v.grant(AgentName+"-state", AgentName, named(rule("", []string{"services"}, "patch"), v.peeringService().Name)),
-		v.controllerClusterRole(mirrorRoleName, mirrorRules()))
-}
-
-func mirrorBinding(v scope, name string) *rbacv1.ClusterRoleBinding {
-	binding := v.controllerClusterRoleBinding(mirrorRoleName)
-	binding.Name = name
-	binding.Subjects[0].Name = AgentName
-	return binding
-}
-
-func upgradeBindingRule(verbs ...string) rbacv1.PolicyRule {
-	return named(rule(rbacv1.GroupName, []string{"clusterrolebindings"}, verbs...), k8s.UpgradeBindingName)
-}
-
-// keepAgentWritesRules let the setup Job call keepAgentWrites.
-func keepAgentWritesRules() []rbacv1.PolicyRule {
-	return []rbacv1.PolicyRule{
-		named(rule(rbacv1.GroupName, []string{"clusterroles"}, "get"), AgentName),
-		named(rule(rbacv1.GroupName, []string{"clusterroles"}, "bind"), mirrorRoleName),
-		upgradeBindingRule("get", "list", "watch", "create", "patch", "delete"),
-	}
-}
 
 // keepAgentWrites binds mirrorRoleName for the old agents when a change turns
 // on the node API. Their slices would otherwise be stale for as long as one of them
@@ -65,7 +22,12 @@ func keepAgentWrites(ctx context.Context, c *apiClient, has *Options, o Options,
 	if owner == nil {
 		return err
 	}
-	binding := mirrorBinding(scope{o.Namespace}, k8s.UpgradeBindingName)
+
+	binding := &rbacv1.ClusterRoleBinding{
+		ObjectMeta: objectMeta("", k8s.UpgradeBindingName, controllerComponent),
+		RoleRef:    rbacv1.RoleRef{APIGroup: rbacv1.GroupName, Kind: "ClusterRole", Name: mirrorRoleName},
+		Subjects:   []rbacv1.Subject{{Kind: rbacv1.ServiceAccountKind, Name: AgentName, Namespace: o.Namespace}},
+	}
 	// An uninstall deletes the owner, and thereby the binding.
 	binding.OwnerReferences = []metav1.OwnerReference{
 		{APIVersion: rbacv1.SchemeGroupVersion.String(), Kind: "ClusterRole", Name: owner.Name, UID: owner.UID},

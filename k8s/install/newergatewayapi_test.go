@@ -12,7 +12,6 @@ import (
 	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
-	"k8s.io/apimachinery/pkg/runtime"
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 	"sigs.k8s.io/yaml"
 
@@ -50,10 +49,7 @@ func TestListenerWithAnUnknownFilterIsNotAccepted(t *testing.T) {
 	must(err)
 
 	o := testOptions()
-	v := o.values()
-	access, err := kube.Entries(kube.WithKinds([]runtime.Object{
-		v.controllerClusterRole(ControllerName, ControllerRules(true)), v.controllerClusterRoleBinding(ControllerName),
-	}))
+	access, err := kube.Entries(controllerAccess(o))
 	must(err)
 	must(c.api.apply(ctx, append(access, newerGatewayCRDs(t)...), false, false, func(Step) {}))
 

@@ -7,9 +7,7 @@ import (
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
-	rbacv1 "k8s.io/api/rbac/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/runtime"
 
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/podnetwork"
@@ -39,54 +37,6 @@ func validateNodeCIDRs(o *Options) error {
 		return fmt.Errorf("--allocate-node-cidrs requires --mode %s: otherwise another plugin assigns the pods' IPs", ModeCNI)
 	}
 	return o.nodePools().Check()
-}
-
-func nodeCIDRArgs(o *Options) []string {
-	if !o.NodeCIDRs.Allocate {
-		return nil
-	}
-	return []string{
-		"--node-cidrs-from=" + commaList(o.PodCIDRs),
-		fmt.Sprint("--node-cidr-mask-size-ipv4=", o.NodeCIDRs.MaskSizeIPv4),
-		fmt.Sprint("--node-cidr-mask-size-ipv6=", o.NodeCIDRs.MaskSizeIPv6),
-	}
-}
-
-const (
-	nodeCIDRsEnabled  = `dig "nodeCIDRs" "allocate" false .Values.AsMap`
-	nodeCIDRsTemplate = `{{ if ` + nodeCIDRsEnabled + ` }}` +
-		`{{ if or (not .Values.podCIDRs) (ne .Values.mode "` + ModeCNI + `") }}` +
-		`{{ fail "nodeCIDRs.allocate requires podCIDRs and mode cni" }}{{ end }}` +
-		` --node-cidrs-from={{ join "," .Values.podCIDRs | nospace }}` +
-		` --node-cidr-mask-size-ipv4={{ dig "nodeCIDRs" "maskSizeIPv4" 0 .Values.AsMap | int }}` +
-		` --node-cidr-mask-size-ipv6={{ dig "nodeCIDRs" "maskSizeIPv6" 0 .Values.AsMap | int }}{{ end }}`
-)
-
-// nodeCIDRObjects returns the controller's permission to patch Nodes, after the
-// admission policy that limits it to their pod CIDRs. The policy also keeps a
-// kubelet from choosing its own, which Kubernetes would allow.
-func nodeCIDRObjects(v scope) []runtime.Object {
-	const name = nodecidrs.Name
-	controller := isServiceAccount(v, ControllerName)
-	policy := admissionObject("ValidatingAdmissionPolicy", name, map[string]any{
-		"failurePolicy": "Fail", "matchConstraints": matchNodes("CREATE", "UPDATE"),
-		"matchConditions": []any{celVariable("controller-or-kubelet", controller+" || "+
-			"request.userInfo.username.startsWith('system:node:') && has(object.spec.podCIDR) && "+
-			"(oldObject == null || !has(oldObject.spec.podCIDR))")},
-		"validations": []any{
-			celValidation(controller, "a node may not choose its pod CIDR, which Causeway allocates"),
-			celValidation("oldObject == null || "+changesOnly("k in ['podCIDR', 'podCIDRs']"),
-				"Causeway's controller may set only a Node's pod CIDRs"),
-		},
-	})
-	state := func(verbs ...string) rbacv1.PolicyRule {
-		return named(rule("", []string{"configmaps"}, verbs...), name)
-	}
-	return slices.Concat([]runtime.Object{
-		policy, policyBinding(name),
-		v.controllerClusterRole(name, []rbacv1.PolicyRule{rule("", []string{"nodes"}, "patch")}),
-		v.controllerClusterRoleBinding(name), &corev1.ConfigMap{ObjectMeta: v.meta(name, controllerComponent)},
-	}, v.grant(name, ControllerName, state("get", "update")), v.grant(name+"-client", AgentName, state("get")))
 }
 
 func allocationNodes(objects []corev1.Node) (nodes []nodecidrs.Node) {

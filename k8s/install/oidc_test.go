@@ -28,11 +28,16 @@ func TestOIDCServiceLeadsToTheControllersPort(t *testing.T) {
 	for issuer, want := range map[string]bool{"": false, "https://oidc.example": true} {
 		o := testOptions()
 		o.WorkloadIdentity = WorkloadIdentity{Enabled: true, JWT: JWT{Issuer: issuer, Port: 8975}}
+		objects, err := Objects(o)
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		args := podOf(t, o, controllerComponent).Spec.Containers[0].Args
 		served := false
-		for _, object := range o.controllerObjects() {
-			if s, ok := object.(*corev1.Service); ok && s.Name == oidcName {
-				served = slices.Contains(o.controllerArgs(),
-					fmt.Sprint("--oidc-listen=:", s.Spec.Ports[0].TargetPort.IntVal))
+		for _, object := range objects {
+			if s, ok := object.(*corev1.Service); ok && s.Name == "causeway-oidc" {
+				served = slices.Contains(args, fmt.Sprint("--oidc-listen=:", s.Spec.Ports[0].TargetPort.IntVal))
 			}
 		}
 		if served != want {

@@ -392,3 +392,8 @@ func (o *Options) CheckChange(wanted *Options) error {
 	}
 	return nil
 }
+
+// hasNodeAPI reports whether a feature needs agents to call the controller.
+func (o *Options) hasNodeAPI() bool {
+	return o.NodeCredentials || o.WorkloadIdentity.Enabled || o.TLSInspection
+}

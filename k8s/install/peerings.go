@@ -10,7 +10,6 @@ import (
 	"strconv"
 
 	corev1 "k8s.io/api/core/v1"
-	rbacv1 "k8s.io/api/rbac/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
@@ -36,14 +35,6 @@ func (c *Cluster) keepUsed(ctx context.Context, remove []kube.Entry, kind kube.E
 	name := kind.Resource().GroupResource().String()
 	report(Step{Object: "CustomResourceDefinition " + name, Did: Left, Text: "it has objects; --purge deletes it"})
 	return slices.DeleteFunc(remove, func(e kube.Entry) bool { return e.GetName() == name })
-}
-
-// uninstalledPeeringRules are the permissions of [Cluster.markPeeringsUninstalled].
-func uninstalledPeeringRules() []rbacv1.PolicyRule {
-	return []rbacv1.PolicyRule{
-		rule(peerings.Group, []string{peerings.Resource}, "list"),
-		rule(peerings.Group, []string{peerings.Resource + "/status"}, "patch"),
-	}
 }
 
 // markPeeringsUninstalled keeps the Peerings that outlive an installation from

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/runtime"
 
 	"causeway/internal/dev/testenv"
 	"causeway/k8s/install/internal/kube"
@@ -21,19 +20,14 @@ func testNoPods(t *testing.T, c *testClient, o Options) {
 		t.Fatal(err)
 	}
 	agents := metav1.ListOptions{LabelSelector: labelComponent + "=" + agentComponent}
-	all, err := kube.Entries([]runtime.Object{o.values().agent()})
-	if err != nil {
-		t.Fatal(err)
-	}
-	all[0].SetAPIVersion("apps/v1")
-	all[0].SetKind("DaemonSet")
+	set := kube.Named("apps/v1", "DaemonSet", o.Namespace, AgentName)
 	testenv.Within(t, 2*time.Minute, "the API server's reason", func() bool {
 		// The API server may cache the quota for another half minute, and admit
 		// new pods.
 		if err := c.CoreV1().Pods(o.Namespace).DeleteCollection(t.Context(), now, agents); err != nil {
 			t.Fatal(err)
 		}
-		text, done, err := c.rollouts.poll(t.Context(), all[0], agentComponent, new(diagnosis))
+		text, done, err := c.rollouts.poll(t.Context(), set, agentComponent, new(diagnosis))
 		return err == nil && !done && strings.Contains(text, "insufficient quota")
 	})
 	if err := c.Install(t.Context(), o, Settings{Report: func(Step) {}}); err != nil {

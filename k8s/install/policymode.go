@@ -3,42 +3,13 @@ package install
 import (
 	"context"
 	"fmt"
-	"slices"
 
-	corev1 "k8s.io/api/core/v1"
-	rbacv1 "k8s.io/api/rbac/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
-	"k8s.io/apimachinery/pkg/runtime"
 
 	"causeway/internal/cilium"
-	"causeway/internal/kinds"
 	"causeway/k8s"
 	"causeway/policy"
 )
-
-// ciliumAccess lets agents watch Cilium's ConfigMap and Envoy configurations. Every chained cluster
-// has it, because Cilium may arrive later, and in any namespace. The handover's ConfigMap has no
-// data, so that upgrades keep what "migrate mesh" has written.
-func (v scope) ciliumAccess() []runtime.Object {
-	const name, component = AgentName + "-cilium", "cilium"
-	binding := v.controllerClusterRoleBinding(name)
-	binding.Labels = labels(component)
-	binding.Subjects[0].Name = AgentName
-	envoy := kinds.All.Where(func(k kinds.Kind) bool { return slices.Contains(envoyResources, k.Resource) })
-	return []runtime.Object{&rbacv1.ClusterRole{
-		ObjectMeta: v.clusterMeta(name, component),
-		Rules: slices.Concat([]rbacv1.PolicyRule{
-			named(rule("", []string{"configmaps"}, "list", "watch"), cilium.ConfigName, cilium.HandoverName),
-		}, watchRules(kinds.Agent, envoy), crdRules(envoy)),
-	}, binding, &corev1.ConfigMap{ObjectMeta: v.meta(cilium.HandoverName, component)}}
-}
-
-func (o *Options) ciliumObjects() []runtime.Object {
-	if o.Mode != ModeChained {
-		return nil
-	}
-	return scope{o.Namespace}.ciliumAccess()
-}
 
 func (a *ciliumAgents) policyMode() policy.Mode {
 	return k8s.CiliumPolicyMode(a.Namespace, a.config, a.Spec.Template.Spec)

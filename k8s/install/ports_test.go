@@ -11,6 +11,8 @@ import (
 	"helm.sh/helm/v3/pkg/chartutil"
 	"k8s.io/client-go/rest"
 	"sigs.k8s.io/yaml"
+
+	"causeway/k8s/newnodes"
 )
 
 // forbidden makes clusterOf respond with status 403.
@@ -119,8 +121,8 @@ func TestAdmissionPolicyFollowsTheVersion(t *testing.T) {
 		chained := testOptions()
 		chained.Mode = ModeChained
 		objects := render(t, chained)
-		_, controller := objects["ClusterRoleBinding "+tainterName]
-		_, agents := objects["ClusterRoleBinding "+taintName]
+		_, controller := objects["ClusterRoleBinding causeway-controller-taint"]
+		_, agents := objects["ClusterRoleBinding "+newnodes.AgentBinding]
 		if !controller || agents != want {
 			t.Errorf("%s: the controller may patch Nodes: %v, and agents: %v", version, controller, agents)
 		}

@@ -143,11 +143,7 @@ func (c *Cluster) PrepareGateway(ctx context.Context, report func(Step)) error {
 
 // StopGateway deletes the controller's Deployment and the GatewayClass.
 func (c *Cluster) StopGateway(ctx context.Context, namespace string, report func(Step)) error {
-	controller, err := kube.AsEntry(values{scope: scope{namespace}}.controller())
-	if err != nil {
-		return err
-	}
-	if err := c.api.delete(ctx, controller, report); err != nil {
+	if err := c.api.delete(ctx, controllerDeployment(namespace), report); err != nil {
 		return err
 	}
 	return c.api.delete(ctx, gatewayClass(), report)

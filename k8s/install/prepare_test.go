@@ -20,14 +20,11 @@ import (
 )
 
 func TestChartIsDeterministic(t *testing.T) {
-	files, err := Chart()
-	if err != nil {
-		t.Fatal(err)
-	}
+	comment := regexp.MustCompile(`(?s)/\*\s.*?\*/`)
 	varying := regexp.MustCompile(
 		`\{\{[^}]*\b(lookup|rand[A-Z]\w*|gen[A-Z]\w*|uuidv4|now|keys|Revision|IsInstall|IsUpgrade)\b`)
-	for name, text := range files {
-		if found := varying.Find(text); found != nil && strings.HasPrefix(name, "templates/") {
+	for name, text := range templateSources(t) {
+		if found := varying.FindString(comment.ReplaceAllString(text, "")); found != "" {
 			t.Errorf("%s has %s", name, found)
 		}
 	}
@@ -86,7 +83,7 @@ func TestChartHasNoPreDeleteHook(t *testing.T) {
 	o := testOptions()
 	o.Gateway.Enabled = true
 	objects := render(t, o)
-	if job := jsonText(objects["Job "+o.Namespace+"/"+uninstallName]); !strings.Contains(job, `"post-delete"`) {
+	if job := jsonText(objects["Job "+o.Namespace+"/causeway-uninstall"]); !strings.Contains(job, `"post-delete"`) {
 		t.Errorf("the uninstall Job is %s", job)
 	}
 	for name, object := range objects {
@@ -108,7 +105,7 @@ func TestPrepare(t *testing.T) {
 	}
 	must(nil, err)
 	o := testOptions()
-	must(kube.Create(ctx, c.api, o.values().namespaceObject()))
+	must(kube.Create(ctx, c.api, namespaceObject(o.Namespace)))
 	// One CRD is another operator's, and kubectl has applied the rest.
 	const foreign = "serviceimports.multicluster.x-k8s.io"
 	all, err := definitions()

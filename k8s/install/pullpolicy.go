@@ -21,21 +21,3 @@ func PullPolicy(image string) corev1.PullPolicy {
 	}
 	return ""
 }
-
-func setPullPolicy(pod *corev1.PodSpec) {
-	for _, containers := range [][]corev1.Container{pod.InitContainers, pod.Containers} {
-		for i := range containers {
-			containers[i].ImagePullPolicy = PullPolicy(containers[i].Image)
-		}
-	}
-}
-
-// pullPolicyReplacement is [setPullPolicy] for the chart. It keeps the image's
-// placeholder.
-func pullPolicyReplacement() replacement {
-	return replacement{
-		regexp.MustCompile(`(?m)^( *)image: x-image-x\n`),
-		`${0}${1}{{- if include "causeway.image" . | regexMatch "` + unpublishedImage.String() + `" }}` +
-			"\n${1}imagePullPolicy: Never\n${1}{{- end }}\n",
-	}
-}

@@ -28,7 +28,11 @@ func TestNodesNeverPullTheDefaultImage(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for name, all := range map[string]any{"CLI": objects, "chart": chart, "uninstall": o.values().undo(true)} {
+		undo, err := undoDaemonSet(o, undoPlan{Purge: true})
+		if err != nil {
+			t.Fatal(err)
+		}
+		for name, all := range map[string]any{"CLI": objects, "chart": chart, "uninstall": undo} {
 			text := jsonText(all)
 			containers := strings.Count(text, `"image":"`+image+`"`)
 			want := 0

@@ -11,7 +11,6 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"causeway/identity"
-	"causeway/internal/helmvalues"
 	"causeway/internal/upgrade"
 	"causeway/k8s/install/internal/kube"
 )
@@ -20,14 +19,7 @@ import (
 // CLI does, and next to them the settings that it has detected. No tool tracks
 // that ConfigMap. Agents' pods mount it, so they start only after the Job has
 // accepted the first installation, even if kubectl creates both at once.
-const (
-	detectedKey   = "detected.yaml"
-	optionsVolume = "install"
-	optionsDir    = "/etc/causeway-install"
-)
-
-// detectedEnv tells agents where to look for the detected settings.
-var detectedEnv = corev1.EnvVar{Name: helmvalues.DetectedEnv, Value: optionsDir + "/" + detectedKey}
+const detectedKey = "detected.yaml"
 
 // detected holds the settings that a release's values may leave out, in the
 // format of the agents' configuration. Agents use one if theirs is unset.
@@ -105,7 +97,7 @@ func (o *Options) optionsObject() (*corev1.ConfigMap, error) {
 		data[growsKey] = "true"
 	}
 	o.storePrevious(data)
-	return &corev1.ConfigMap{ObjectMeta: scope{o.Namespace}.meta(OptionsName, ""), Data: data}, nil
+	return &corev1.ConfigMap{ObjectMeta: objectMeta(o.Namespace, OptionsName, ""), Data: data}, nil
 }
 
 // optionsText returns the options in the ConfigMap OptionsName, in today's format.

@@ -176,7 +176,7 @@ func (o *Options) readStorePods(template *corev1.PodTemplateSpec) {
 	}
 }
 
-// schedulingOf returns the constraints that [values.customize] has added to a pod.
+// schedulingOf returns the constraints that the chart has added to a pod.
 func schedulingOf(pod *corev1.PodSpec) (selector map[string]string, tolerations []corev1.Toleration) {
 	selector = maps.Clone(pod.NodeSelector)
 	delete(selector, corev1.LabelOSStable)

@@ -35,11 +35,7 @@ func (c *Cluster) Remove(ctx context.Context, o *Options, purge bool, report fun
 	if err := c.api.checkDriverChange(ctx, o.WorkloadIdentity.csiDriver(), ""); err != nil {
 		return err
 	}
-	objects, err := Objects(*o)
-	if err != nil {
-		return err
-	}
-	all, err := kube.Entries(objects)
+	all, err := objectEntries(*o)
 	if err != nil {
 		return err
 	}
@@ -55,7 +51,7 @@ func (c *Cluster) Remove(ctx context.Context, o *Options, purge bool, report fun
 	r := &removal{
 		c: c, o: o, purge: purge, report: report, namespace: all[0], options: all[1], objects: all[2:],
 		sweep: sweeper{c.api, report},
-		nodes: &nodeCleaner{api: c.api, rollouts: c.rollouts, v: o.values(), report: report},
+		nodes: &nodeCleaner{api: c.api, rollouts: c.rollouts, o: *o, report: report},
 	}
 	slices.Reverse(r.objects)
 	defer r.nodes.releasePods(ctx)()
@@ -99,11 +95,11 @@ func (r *removal) prepare(ctx context.Context) error {
 	if namespace == nil || namespace.DeletionTimestamp != nil { // It admits no pod.
 		return err
 	}
-	if r.restore, err = r.c.needsNodeRestore(ctx, &r.nodes.v); err != nil {
+	if r.restore, err = r.c.needsNodeRestore(ctx, &r.nodes.o); err != nil {
 		return err
 	}
 	if r.o.hasRoutes() {
-		if err := r.c.uninstallController(ctx, r.nodes.v, r.report); err != nil {
+		if err := r.c.uninstallController(ctx, r.nodes.o, r.report); err != nil {
 			return err
 		}
 	}
@@ -113,7 +109,7 @@ func (r *removal) prepare(ctx context.Context) error {
 	}
 	// Without agents, no pod can start while nodes still call the plugin. The
 	// datapath must stay until kube-proxy has no mirrored EndpointSlices.
-	if err = r.nodes.start(ctx, firstStepOnly(r.nodes.v.undo(false))); err == nil {
+	if err = r.nodes.start(ctx, undoPlan{OnlyCNI: true}); err == nil {
 		_, _, err = r.nodes.await(ctx, 1)
 	}
 	return err
@@ -140,14 +136,14 @@ func (r *removal) cleanNodes(ctx context.Context) error {
 	unneeded := func(e kube.Entry) bool { return e.GetKind() != "ResourceQuota" }
 
 	// They also delete etcd's data, which a running member would write again.
-	if r.purge && r.nodes.v.onNodes {
+	if r.purge && len(r.o.StoreNodes) > 0 {
 		if err := r.delete(ctx, unneeded); err != nil {
 			return err
 		}
 	}
 
 	if r.restore {
-		if err := r.nodes.start(ctx, r.nodes.v.undo(r.purge)); err != nil {
+		if err := r.nodes.start(ctx, undoPlan{Purge: r.purge}); err != nil {
 			return err
 		}
 	}
@@ -241,8 +237,7 @@ func (r *removal) removeNamespace(ctx context.Context) error {
 // retainedObjects returns the objects that outlive an installation, other than
 // the options and the namespace.
 func (c *Cluster) retainedObjects(ctx context.Context, o *Options) (out []kube.Entry, err error) {
-	v := o.values()
-	store, err := c.api.keeper(v.namespace).Survey(ctx)
+	store, err := c.api.keeper(o.Namespace).Survey(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -258,9 +253,9 @@ func (c *Cluster) retainedObjects(ctx context.Context, o *Options) (out []kube.E
 		}
 	}
 	if store.Record != nil {
-		objects = append(objects, &corev1.ConfigMap{ObjectMeta: v.meta(etcdkeeper.StateName, storeComponent)})
+		objects = append(objects, &corev1.ConfigMap{ObjectMeta: objectMeta(o.Namespace, etcdkeeper.StateName, storeComponent)})
 	}
-	objects = append(objects, &corev1.Secret{ObjectMeta: v.meta(AuthorityName, "")})
+	objects = append(objects, &corev1.Secret{ObjectMeta: objectMeta(o.Namespace, AuthorityName, "")})
 	for _, object := range objects {
 		kube.SetKind(object)
 	}

@@ -111,7 +111,10 @@ func (c *apiClient) scan(ctx context.Context, k kinds.Kind, each func(rollback.O
 // applied, and removes the CRDs that they do not use. Otherwise
 // the API server would accept access controls that nothing enforces.
 func (c *Cluster) FinishRollback(ctx context.Context, o Options, report func(Step)) error {
-	workloads, err := c.api.existing(ctx, o.workloadObjects()) // With Helm, the former values decide.
+	workloads, err := workloadObjects(o)
+	if err == nil {
+		workloads, err = c.api.existing(ctx, workloads) // With Helm, the former values decide.
+	}
 	if err == nil {
 		err = c.rollouts.waitForAll(ctx, workloads, report)
 	}

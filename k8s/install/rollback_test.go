@@ -23,7 +23,7 @@ func TestNewOptionPreventsARollbackOnlyIfSet(t *testing.T) {
 	markNew(t, "max-connections")
 	for _, limit := range []int{0, 500_000} {
 		o := Options{Limits: Limits{Backends: 1000, Connections: limit}}
-		for _, text := range []string{o.settingsText("maps", true), jsonText(o)} {
+		for _, text := range []string{configOf(t, o), jsonText(o)} {
 			if strings.Contains(text, "connections") != (limit > 0) {
 				t.Errorf("with the limit %d: %s", limit, text)
 			}

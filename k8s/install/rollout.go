@@ -7,7 +7,6 @@ import (
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/api/equality"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"causeway/k8s/install/internal/kube"
@@ -23,7 +22,13 @@ func (pf preflight) checkStoreRollout(ctx context.Context, has, o Options) error
 		return pf.checkStoreChange(ctx, has, o)
 	}
 	// kubectl applies the chart while the setup Job runs. Nothing is left to prevent.
-	if o.runsStore(&store.Spec.Template) && has.Members == o.Members && has.StorageSize == o.StorageSize &&
+	running := o
+	running.readStorePods(&store.Spec.Template)
+	changes, err := changesStorePods(running, o)
+	if err != nil {
+		return err
+	}
+	if !changes && has.Members == o.Members && has.StorageSize == o.StorageSize &&
 		slices.Equal(has.StoreNodes, o.StoreNodes) {
 		return nil
 	}
@@ -48,13 +53,6 @@ func (pf preflight) checkStoreRollout(ctx context.Context, has, o Options) error
 		}
 	}
 	return pf.checkStoreChange(ctx, has, o)
-}
-
-// runsStore reports whether etcd's pod template has these options.
-func (o Options) runsStore(template *corev1.PodTemplateSpec) bool {
-	running := o
-	running.readStorePods(template)
-	return equality.Semantic.DeepEqual(running.values().store().Spec.Template, o.values().store().Spec.Template)
 }
 
 // withoutFailedAgents removes the nodes whose agent is not ready. Taking it off

@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"os"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -39,12 +40,8 @@ func TestRoutePolicyResource(t *testing.T) {
 	c, err := Open(cp.admin)
 	must(err)
 	o := testOptions()
-	v := o.values()
 	quiet := func(Step) {}
-	access, err := kube.Entries(kube.WithKinds([]runtime.Object{
-		ownedCRD(kinds.Named(routepolicy.Kind)).Unstructured, v.controllerClusterRole(ControllerName, ControllerRules(true)),
-		v.controllerClusterRoleBinding(ControllerName),
-	}))
+	access, err := kube.Entries(slices.Concat([]runtime.Object{ownedCRD(kinds.Named(routepolicy.Kind)).Unstructured}, controllerAccess(o)))
 	must(err)
 	must(c.api.apply(ctx, access, false, false, quiet))
 	create := func(text string, options metav1.CreateOptions) error {

@@ -103,7 +103,7 @@ func TestOptionsOfEveryReleaseOpenWhole(t *testing.T) {
 		if got := decoded[map[string]any](t, restored.Data[optionsKey])["masqueradePeers"] == true; got != masquerades {
 			t.Errorf("after a rollback, masqueradePeers is %t", got)
 		}
-		if got, want := o.AgentConfig()+"\n", all[AgentName].Data["agent.yaml"]; version.IsPrevious(release) && got != want {
+		if got, want := configOf(t, *o), all[AgentName].Data["agent.yaml"]; version.IsPrevious(release) && got != want {
 			t.Errorf("the agents' configuration has changed from\n%s\nto\n%s", want, got)
 		}
 	})

@@ -40,7 +40,7 @@ func newReleaseTest(t *testing.T) *releaseTest {
 	r.job, err = Open(cfg)
 	r.must(nil, err)
 	prepareCluster(t, r.admin)
-	r.must(kube.Create(t.Context(), r.admin.api, scope{DefaultNamespace}.namespaceObject()))
+	r.must(kube.Create(t.Context(), r.admin.api, namespaceObject(DefaultNamespace)))
 	return r
 }
 

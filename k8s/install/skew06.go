@@ -46,10 +46,5 @@ func (o *Options) storePrevious(data map[string]string) {
 	}
 }
 
-// previousSettings returns the lines that a rollback adds to a section of the agents' configuration.
-func (o *Options) previousSettings(section string) string {
-	if !o.rollsBack || o.previous.showedPodIPs || section != "peering" {
-		return ""
-	}
-	return settingStart(section, "masqueradePods") + "true"
-}
+// masqueradesPeers reports whether the objects are for a rollback that needs the option.
+func (o *Options) masqueradesPeers() bool { return o.rollsBack && !o.previous.showedPodIPs }

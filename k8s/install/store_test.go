@@ -5,8 +5,6 @@ import (
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
-
-	"causeway/internal/installopt"
 )
 
 func TestStoreRunsBeforeCloudController(t *testing.T) {
@@ -16,7 +14,7 @@ func TestStoreRunsBeforeCloudController(t *testing.T) {
 	if node := testClusterNode("a", "", taint); !canRunMember(&node) {
 		t.Error("an uninitialized node is not chosen")
 	}
-	pod := values{storageSize: installopt.DefaultStorage}.store().Spec.Template.Spec
+	pod := podOf(t, testOptions(), storeComponent).Spec
 	if pod.NodeSelector[corev1.LabelOSStable] != "linux" {
 		t.Errorf("etcd could be scheduled on Windows with the node selector %v", pod.NodeSelector)
 	}

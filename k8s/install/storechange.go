@@ -4,11 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"reflect"
 	"slices"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/equality"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"causeway/internal/wait"
@@ -76,7 +76,12 @@ func checkQuorum(has, o Options, voters map[string]*corev1.Pod) error {
 	}
 	slices.Sort(unavailable)
 	has.Image = o.Image
-	restarts = restarts || !reflect.DeepEqual(has.values().store().Spec.Template, o.values().store().Spec.Template)
+	changes, err := changesStorePods(has, o)
+	if err != nil {
+		return err
+	}
+	restarts = restarts || changes
+
 	left := len(voters) - len(unavailable)
 	majority := len(voters)/2 + 1
 	switch {
@@ -129,4 +134,17 @@ func (c *apiClient) awaitMembers(ctx context.Context, o Options, report func(Ste
 				object, last)
 		}
 	}
+}
+
+// changesStorePods reports whether two sets of options give etcd different pods.
+func changesStorePods(a, b Options) (bool, error) {
+	before, err := storeStatefulSet(a)
+	if err != nil {
+		return false, err
+	}
+	after, err := storeStatefulSet(b)
+	if err != nil {
+		return false, err
+	}
+	return !equality.Semantic.DeepEqual(before.Spec.Template, after.Spec.Template), nil
 }

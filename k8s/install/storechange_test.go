@@ -58,7 +58,7 @@ func TestMembersDoNotRestartWhenEtcdGrows(t *testing.T) {
 	if err := one.CheckChange(&three); err != nil {
 		t.Error(err)
 	}
-	if a, b := one.values().store().Spec.Template, three.values().store().Spec.Template; !reflect.DeepEqual(a, b) {
+	if a, b := podOf(t, one, storeComponent), podOf(t, three, storeComponent); !reflect.DeepEqual(a, b) {
 		t.Errorf("the pod template changes:\n%v\n%v", a, b)
 	}
 }

@@ -25,7 +25,7 @@ import (
 // etcdkeeper creates.
 
 // storeDir returns an installation's directory on nodes.
-func storeDir(token string) string { return stateDir + "/etcd/" + token }
+func storeDir(token string) string { return plan.DataRoot + "/" + token }
 
 // RemoveStoreData deletes this node's etcd data for the installation with the
 // given token. No member may be running.

@@ -83,7 +83,10 @@ func smallClaims(store *etcdkeeper.Objects, size string) (small []*corev1.Persis
 // prepareStore finds or places etcd's data, and grows its volumes.
 func (c *apiClient) prepareStore(ctx context.Context, o Options, report func(Step)) error {
 	keeper := c.keeper(o.Namespace)
-	set := o.values().store()
+	set, err := storeStatefulSet(o)
+	if err != nil {
+		return err
+	}
 	before, err := keeper.Survey(ctx)
 	if err != nil {
 		return err

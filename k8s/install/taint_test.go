@@ -20,10 +20,15 @@ import (
 )
 
 func TestOwnPodsTolerateStartupTaints(t *testing.T) {
-	v := new(testOptions()).values()
+	o := testOptions()
+	check, err := imageCheckPod(o)
+	if err != nil {
+		t.Fatal(err)
+	}
+
 	for name, tolerations := range map[string][]corev1.Toleration{
-		"etcd": v.store().Spec.Template.Spec.Tolerations, "controller": v.controller().Spec.Template.Spec.Tolerations,
-		"Jobs": v.unprivilegedPod("job", nil).Tolerations,
+		"etcd": podOf(t, o, storeComponent).Spec.Tolerations, "controller": podOf(t, o, controllerComponent).Spec.Tolerations,
+		"Jobs": check.Spec.Tolerations,
 	} {
 		for _, key := range []string{k8s.TaintNotReady, k8s.TaintNotReadyAutoscaler, k8s.TaintCiliumNotReady} {
 			node := &corev1.Node{Spec: corev1.NodeSpec{Taints: []corev1.Taint{{Key: key, Effect: corev1.TaintEffectNoExecute}}}}
@@ -37,7 +42,7 @@ func TestOwnPodsTolerateStartupTaints(t *testing.T) {
 // kubectl apply would run the hook at once.
 func TestPlainTemplateHasNoUninstallHook(t *testing.T) {
 	for name := range render(t, testOptions()) {
-		if strings.Contains(name, uninstallName) || strings.Contains(name, testPodName) {
+		if strings.Contains(name, "causeway-uninstall") || strings.Contains(name, "causeway-test") {
 			t.Errorf("it has %s", name)
 		}
 	}
@@ -189,7 +194,7 @@ func testNewNodes(t *testing.T, cp *controlPlane, c *testClient) {
 	testenv.Within(t, 100*time.Second, "the taint goes with the agent", func() bool { return !tainted("new") })
 
 	t.Log("agents may not remove the taint, as before Kubernetes 1.30")
-	must(nil, c.RbacV1().ClusterRoleBindings().Delete(ctx, taintName, metav1.DeleteOptions{}))
+	must(nil, c.RbacV1().ClusterRoleBindings().Delete(ctx, newnodes.AgentBinding, metav1.DeleteOptions{}))
 	create("old", "linux", "yes")
 	testenv.Within(t, 2*time.Minute, "the node is tainted", func() bool { return tainted("old") })
 	ready := []byte(`{"status":{"containerStatuses":[{"name":"` + AgentContainer + `","ready":true,"state":{"running":{}}}]}}`)

@@ -10,7 +10,6 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"causeway/internal/wait"
@@ -21,8 +20,6 @@ import (
 // Agents, etcd and the controller use the host network, so they become ready even if
 // no ordinary pod can start. The test pod is an ordinary one.
 const (
-	testPodName      = "causeway-test"
-	testPodComponent = "test"
 	// testPodPatience allows for several of the kubelet's attempts to create a sandbox.
 	testPodPatience = 3 * time.Minute
 	// testPodCleanup limits its deletion, which also follows an interrupt.
@@ -34,29 +31,6 @@ var errUntested = errors.New("the pod network was not tested")
 
 // errNoCause means that the kubelet has had all of testPodPatience.
 var errNoCause = errors.New("the kubelet has reported no cause: see its log")
-
-// testPodSpec meets the Pod Security level "restricted", and has limits for quotas.
-func testPodSpec(v values) corev1.PodSpec {
-	pod := v.unprivilegedPod(testPodComponent, []string{"--help"})
-	pod.HostNetwork = false
-	pod.ServiceAccountName = ""
-	pod.AutomountServiceAccountToken = new(false)
-	pod.RestartPolicy = corev1.RestartPolicyNever
-
-	container := &pod.Containers[0]
-	container.Env = nil
-	container.Resources.Limits = corev1.ResourceList{
-		corev1.ResourceCPU: resource.MustParse("500m"), corev1.ResourceMemory: resource.MustParse("256Mi"),
-	}
-	return pod
-}
-
-// testPodPart returns the Job of "helm test". Plain "helm template" omits it, like
-// the uninstall hook.
-func testPodPart(v values) chartPart {
-	job := v.job(testPodName, testPodComponent, testPodSpec(v))
-	return chartPart{knowsJobs, hook("test", 0, job.Unstructured)}
-}
 
 // RunTestPod starts a pod in the pod network of a ready installation, and deletes it
 // again. It fails if the pod does not start on its node. If the cluster does not
@@ -88,7 +62,11 @@ func (t podTest) run(ctx context.Context, o Options) error {
 	if err != nil {
 		return fmt.Errorf("%w: %w", errUntested, err)
 	}
-	pod, err := kube.Create(ctx, t.api, testPodBeside(agent, o.values()))
+	pod, err := testPodBeside(agent, o)
+	if err != nil {
+		return err
+	}
+	pod, err = kube.Create(ctx, t.api, pod)
 	if err != nil {
 		return fmt.Errorf("%w: %w", errUntested, err)
 	}
@@ -145,21 +123,6 @@ func lastingTaint(node *corev1.Node) string {
 		}
 	}
 	return ""
-}
-
-// testPodBeside returns a test pod for an agent's node, which has the image already.
-func testPodBeside(agent *corev1.Pod, v values) *corev1.Pod {
-	pod := &corev1.Pod{ObjectMeta: v.podMeta(testPodComponent, nil), Spec: testPodSpec(v)}
-	pod.Namespace = v.namespace
-	pod.GenerateName = testPodName + "-"
-	// If this command is killed, the pod goes away with the agent's.
-	pod.OwnerReferences = []metav1.OwnerReference{{APIVersion: "v1", Kind: "Pod", Name: agent.Name, UID: agent.UID}}
-
-	pod.Spec.NodeName = agent.Spec.NodeName
-	pod.Spec.Tolerations = agent.Spec.Tolerations
-	pod.Spec.ImagePullSecrets = agent.Spec.ImagePullSecrets
-	setPullPolicy(&pod.Spec)
-	return pod
 }
 
 // await waits until the pod has started, and reports why it is delayed.

@@ -1,28 +1,19 @@
 package install
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
-	"maps"
 	"net"
 	"regexp"
 	"slices"
 	"strconv"
 
 	corev1 "k8s.io/api/core/v1"
-	rbacv1 "k8s.io/api/rbac/v1"
 	apivalidation "k8s.io/apimachinery/pkg/api/validation"
-	"k8s.io/apimachinery/pkg/runtime"
-	"k8s.io/apimachinery/pkg/util/intstr"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 
 	"causeway/internal/installopt"
-	"causeway/k8s"
-	"causeway/tunnel/transit"
 )
-
-const transitComponent = "transit"
 
 // The values of Transit.Service.
 const (
@@ -70,80 +61,4 @@ func (t Transit) check() error {
 		}
 	}
 	return t.TransitProxy.check()
-}
-
-func (o *Options) transitObjects() []runtime.Object {
-	if o.Transit.Service == "" {
-		return nil
-	}
-	t := o.Transit
-	if t.Service == TransitLoadBalancer && !t.TCPOnly {
-		t.Annotations = map[string]string{awsBothProtocols: "true"}
-		maps.Copy(t.Annotations, o.Transit.Annotations)
-	}
-	return o.values().transitObjects(t)
-}
-
-// transitObjects has a Service without a selector. The controller writes its
-// endpoints, which stay while an agent restarts, as the relay does.
-func (v values) transitObjects(t Transit) []runtime.Object {
-	service := &corev1.Service{
-		ObjectMeta: v.meta(k8s.TransitService, transitComponent), Spec: corev1.ServiceSpec{Type: t.Service},
-	}
-	service.Annotations = t.Annotations
-	// A load balancer then checks which nodes to use. A node port must work on all.
-	if t.Service != corev1.ServiceTypeNodePort {
-		service.Spec.ExternalTrafficPolicy = corev1.ServiceExternalTrafficPolicyLocal
-	}
-	port := corev1.ServicePort{
-		Port: int32(cmp.Or(t.ServicePort, v.ports.Transit)), TargetPort: intstr.FromInt32(int32(v.ports.Transit)),
-	}
-	port.Name = "tcp"
-	port.Protocol = corev1.ProtocolTCP
-	service.Spec.Ports = []corev1.ServicePort{port}
-	if !t.TCPOnly {
-		port.Name = "udp"
-		port.Protocol = corev1.ProtocolUDP
-		service.Spec.Ports = append(service.Spec.Ports, port)
-	}
-	return []runtime.Object{
-		&rbacv1.Role{ObjectMeta: v.meta(k8s.TransitService, transitComponent), Rules: []rbacv1.PolicyRule{
-			named(rule("discovery.k8s.io", []string{"endpointslices"}, "create", "patch"), k8s.TransitService),
-		}},
-		&rbacv1.RoleBinding{
-			ObjectMeta: v.meta(k8s.TransitService, transitComponent),
-			RoleRef:    rbacv1.RoleRef{APIGroup: rbacv1.GroupName, Kind: "Role", Name: k8s.TransitService},
-			Subjects: []rbacv1.Subject{
-				{Kind: rbacv1.ServiceAccountKind, Name: ControllerName, Namespace: v.namespace},
-			},
-		},
-		service,
-	}
-}
-
-const transitPortPlaceholder = 54399
-
-func (v values) transitPart() chartPart {
-	return chartPart{"(.Values.transit).service", v.transitObjects(Transit{
-		Service: "x-transitService-x", ServicePort: transitPortPlaceholder,
-		Annotations: map[string]string{"x-transitAnnotations-x": ""},
-	})}
-}
-
-// transitReplacements must precede those of the ports.
-func transitReplacements() []replacement {
-	return []replacement{
-		{regexp.MustCompile(`(?m)^( *)annotations:\n *x-transitAnnotations-x: ""$`),
-			`${1}{{- $$both := and (eq .Values.transit.service "LoadBalancer") (not .Values.transit.tcpOnly) }}` + "\n" +
-				`${1}{{- $$defaults := ternary (dict "` + awsBothProtocols + `" "true") dict $$both }}` + "\n" +
-				"${1}{{- with mergeOverwrite $$defaults (.Values.transit.annotations | default dict) }}\n" +
-				"${1}annotations: {{ toJson . }}\n${1}{{- end }}"},
-		{regexp.MustCompile(`(?m)^( *)externalTrafficPolicy: Local$`),
-			"${1}{{- if eq .Values.transit.service \"LoadBalancer\" }}\n${0}\n${1}{{- end }}"},
-		{regexp.MustCompile(fmt.Sprintf(`(?m)^( *)- name: udp\n *port: %d\n.*\n.*$`, transitPortPlaceholder)),
-			"${1}{{- if not .Values.transit.tcpOnly }}\n${0}\n${1}{{- end }}"},
-		action(strconv.Itoa(transitPortPlaceholder),
-			valueAt("transit.servicePort")+" | int | default "+portAt("ports.transit", transit.DefaultPort)),
-		replaceWhole("x-transitService-x", ".Values.transit.service"),
-	}
 }

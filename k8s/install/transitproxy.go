@@ -3,11 +3,7 @@ package install
 import (
 	"errors"
 	"fmt"
-	"strings"
 
-	corev1 "k8s.io/api/core/v1"
-
-	"causeway/internal/installopt"
 	"causeway/tunnel/transit"
 )
 
@@ -22,11 +18,6 @@ type TransitProxy struct {
 	ProxyCASecret string `json:"proxyCASecret,omitempty"`
 }
 
-var proxySecrets = []struct{ value, volume string }{
-	{"transit.proxySecret", "transit-proxy"},
-	{"transit.proxyCASecret", "transit-proxy-ca"},
-}
-
 func (p TransitProxy) check() error {
 	if p.Proxy == "" && p != (TransitProxy{}) {
 		return errors.New(
@@ -38,35 +29,4 @@ func (p TransitProxy) check() error {
 		return fmt.Errorf("--transit-proxy: %w", err)
 	}
 	return nil
-}
-
-// addProxyVolumes mounts the proxy's Secrets in the agent.
-func (v *values) addProxyVolumes(o *Options) {
-	for _, s := range proxySecrets {
-		if name := installopt.FieldAt(o, s.value).String(); name != "" {
-			// A missing Secret must stop only the links, and not the node's network.
-			source := corev1.SecretVolumeSource{SecretName: name, Optional: new(true), DefaultMode: new(int32(0o400))}
-			v.flowVolumes = append(v.flowVolumes, corev1.Volume{
-				Name: s.volume, Secret: &source,
-			})
-			v.flowMounts = append(v.flowMounts, corev1.VolumeMount{
-				Name: s.volume, MountPath: installopt.SecretsDir + s.volume, ReadOnly: true,
-			})
-		}
-	}
-}
-
-// addProxyTemplates is addProxyVolumes for the chart.
-func addProxyTemplates(volumes, mounts *strings.Builder) {
-	for _, s := range proxySecrets {
-		with := "{{- with " + valueAt(s.value) + " }}\n"
-		fmt.Fprintf(volumes, "%s{{- if not %s }}{{ fail %q }}{{ end }}\n", with, valueAt("transit.proxy"),
-			s.value+" requires transit.proxy")
-		fmt.Fprintf(volumes, "- {name: %s, secret: {secretName: {{ quote . }}, optional: true, defaultMode: 256}}\n"+
-			"{{- end }}\n", s.volume)
-		fmt.Fprintf(mounts, "%s- {name: %s, mountPath: %s, readOnly: true}\n{{- end }}\n", with, s.volume,
-			installopt.SecretsDir+s.volume)
-	}
-	fmt.Fprintf(volumes, "{{- if and %s (not %s) }}{{ fail %q }}{{ end }}\n", valueAt("transit.noProxy"),
-		valueAt("transit.proxy"), "transit.noProxy requires transit.proxy")
 }

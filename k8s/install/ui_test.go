@@ -51,12 +51,8 @@ func TestUIIsClosedAndReadOnlyByDefault(t *testing.T) {
 		t.Errorf("the NetworkPolicy admits something: %s", policy)
 	}
 	var rights []string
-	for _, object := range o.uiObjects() {
-		if role, ok := object.(*rbacv1.ClusterRole); ok {
-			for _, r := range role.Rules {
-				rights = append(rights, strings.Join(slices.Concat(r.Verbs, r.Resources), " "))
-			}
-		}
+	for _, r := range objectOf[rbacv1.ClusterRole](t, o, "ClusterRole", UIName).Rules {
+		rights = append(rights, strings.Join(slices.Concat(r.Verbs, r.Resources), " "))
 	}
 	want := []string{"create tokenreviews", "create subjectaccessreviews", "list namespaces", "get certificatesigningrequests"}
 	if !slices.Equal(rights, want) {

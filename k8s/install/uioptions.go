@@ -96,24 +96,3 @@ func (u UI) check() error {
 	}
 	return nil
 }
-
-// args returns the flags of the UI's command that depend on the settings.
-func (u UI) args() (args []string) {
-	for _, s := range u.settings() {
-		if s.text != "" {
-			args = append(args, "--"+s.flag+"="+s.text)
-		}
-	}
-	for _, proxy := range u.TrustedProxies {
-		args = append(args, "--trusted-proxies="+proxy)
-	}
-	return args
-}
-
-// configText is the agents' "ui" section, which starts a line.
-func (u UI) configText() string {
-	if !u.Enabled {
-		return ""
-	}
-	return fmt.Sprintf("\nui: {listen: \"0.0.0.0:%d\"}", u.agentPort())
-}

@@ -24,23 +24,14 @@ import (
 // Wait blocks until all pods of an installation are ready and up to date. If ctx
 // is done first, the error describes what was still pending.
 func (c *Cluster) Wait(ctx context.Context, o Options, report func(Step)) error {
-	if err := c.rollouts.waitForAll(ctx, o.workloadObjects(), report); err != nil {
+	workloads, err := workloadObjects(o)
+	if err != nil {
+		return err
+	}
+	if err := c.rollouts.waitForAll(ctx, workloads, report); err != nil {
 		return err
 	}
 	return c.api.awaitMembers(ctx, o, report)
-}
-
-func (o *Options) workloadObjects() []runtime.Object {
-	v := o.values()
-	// Wait for etcd first: no agent becomes ready without it.
-	objects := []runtime.Object{v.store(), v.agent(), v.controller()}
-	if o.ClustersetDNS.Enabled {
-		objects = append(objects, v.dnsServer())
-	}
-	if o.UI.Enabled {
-		objects = append(objects, v.uiServer(o.UI.agentPort(), nil))
-	}
-	return objects
 }
 
 // rolloutWaiter waits for the pods of workloads and Jobs, and explains delays.

@@ -68,7 +68,7 @@ func (det detector) namespaceLabels(ctx context.Context, o Options) map[string]s
 		maps.Copy(all, existing.Labels)
 	}
 	if o.Release == "" {
-		maps.Copy(all, scope{o.Namespace}.namespaceObject().Labels)
+		maps.Copy(all, namespaceObject(o.Namespace).Labels)
 	}
 	return all
 }
@@ -82,10 +82,14 @@ func (w webhook) blocksPods(namespace map[string]string, o Options) bool {
 	if !slices.ContainsFunc(w.Rules, webhookRule.matchesNewPods) || !selects(w.NamespaceSelector, namespace) {
 		return false
 	}
-	v := values{workloads: o.Workloads()}
-	return slices.ContainsFunc([]string{agentComponent, storeComponent, controllerComponent}, func(component string) bool {
-		return selects(w.ObjectSelector, v.podMeta(component, nil).Labels)
-	})
+	for component, given := range map[string]map[string]string{
+		agentComponent: o.Agent.PodLabels, storeComponent: o.Etcd.PodLabels, controllerComponent: o.Controller.PodLabels,
+	} {
+		if selects(w.ObjectSelector, klabels.Merge(given, labels(component))) {
+			return true
+		}
+	}
+	return false
 }
 
 func (r webhookRule) matchesNewPods() bool {

@@ -1,21 +1,14 @@
 package install
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"strings"
 
-	corev1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/util/validation"
 
 	"causeway/identity/spiffe/svid"
-	"causeway/k8s/install/internal/kube"
 )
-
-// WorkloadCAName names the Secret in which the controller keeps the workload CA.
-const WorkloadCAName = "causeway-workload-ca"
 
 // meshName is the agents' default, which an installation does not change.
 const meshName = "causeway"
@@ -70,44 +63,3 @@ func (w WorkloadIdentity) check(mode string) error {
 	}
 	return nil
 }
-
-func (w WorkloadIdentity) controllerArgs(cluster string) (args []string) {
-	if !w.Enabled {
-		return nil
-	}
-	args = append([]string{"--trust-domain=" + w.trustDomain(cluster)}, w.spiffeArgs()...)
-	if w.TTL != "" {
-		args = append(args, "--svid-ttl="+w.TTL)
-	}
-	if w.CASecret != "" {
-		args = append(args, "--workload-ca-secret="+w.CASecret)
-	}
-	return args
-}
-
-// WorkloadIdentityObjects returns the workload CA's empty Secret and the
-// controller's access to it.
-func WorkloadIdentityObjects(namespace string) []runtime.Object {
-	v := values{scope: scope{namespace}}
-	return kube.WithKinds(append(v.workloadIdentityObjects(), v.federationObjects()...))
-}
-
-// workloadIdentityObjects include the Secret, because RBAC cannot restrict
-// "create" to one name. The controller owns its data.
-func (v values) workloadIdentityObjects() []runtime.Object {
-	return append([]runtime.Object{&corev1.Secret{ObjectMeta: v.meta(WorkloadCAName, controllerComponent)}},
-		v.grant(WorkloadCAName, ControllerName,
-			named(rule("", []string{"secrets"}, "get", "patch"), WorkloadCAName),
-			named(rule("", []string{"secrets"}, "get"), cmp.Or(v.workloadCASecret, WorkloadCAName)),
-		)...)
-}
-
-const workloadIdentityEnabled = "(.Values.workloadIdentity).enabled"
-
-// workloadIdentityArgs is [WorkloadIdentity.controllerArgs] as a template.
-const workloadIdentityArgs = `{{ if ` + workloadIdentityEnabled + ` }}` +
-	`{{ if and (eq .Values.mode "` + ModeChained + `") (eq (toString .Values.workloadIdentity.csiDriver) "none") }}` +
-	`{{ fail "workloadIdentity.csiDriver none is not supported in chained mode" }}{{ end }}` +
-	` --trust-domain=` + trustDomainTemplate + spiffeTemplate +
-	`{{ with .Values.workloadIdentity.ttl }} --svid-ttl={{ nospace . }}{{ end }}` +
-	`{{ with .Values.workloadIdentity.caSecret }} --workload-ca-secret={{ nospace . }}{{ end }}{{ end }}`

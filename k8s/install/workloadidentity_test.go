@@ -36,7 +36,7 @@ func TestUnusedWorkloadIdentityLeavesNoTrace(t *testing.T) {
 		t.Fatal(err)
 	}
 	text, err := yaml.Marshal(objects)
-	for _, word := range []string{"workloadIdentity", "nodeAPI", nodeAPIName, tokenVolume, WorkloadCAName} {
+	for _, word := range []string{"workloadIdentity", "nodeAPI", "causeway-node-api", "node-api-token", WorkloadCAName} {
 		if err != nil || strings.Contains(string(text), word) {
 			t.Errorf("the objects mention %s (%v)", word, err)
 		}

@@ -1,7 +1,6 @@
 package install
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -34,44 +33,6 @@ type Workload struct {
 // values.
 func (o *Options) Workloads() map[string]*Workload {
 	return map[string]*Workload{"agent": &o.Agent, "etcd": &o.Etcd, "controller": &o.Controller}
-}
-
-// workloadOf maps the component label of a pod to a key of [Options.Workloads].
-var workloadOf = map[string]string{
-	agentComponent: "agent", undoComponent: "agent", storeComponent: "etcd",
-	controllerComponent: "controller", setupComponent: "controller", cleanupComponent: "controller",
-	dnsComponent: "controller", uiComponent: "controller", uninstallComponent: "controller",
-	testPodComponent: "controller",
-}
-
-// customize applies the user's settings to a component's pod. The chart does
-// the same in workloadActions.
-func (v values) customize(component string, pod *corev1.PodSpec) {
-	setPullPolicy(pod)
-	for _, name := range v.pullSecrets {
-		pod.ImagePullSecrets = append(pod.ImagePullSecrets, corev1.LocalObjectReference{Name: name})
-	}
-	w := v.workloads[workloadOf[component]]
-	if w == nil {
-		return
-	}
-	pod.PriorityClassName = cmp.Or(w.PriorityClassName, pod.PriorityClassName)
-	if len(w.Tolerations) > 0 {
-		pod.Tolerations = slices.Concat(storeTolerations, w.Tolerations)
-	}
-	if len(w.NodeSelector) > 0 {
-		selector := maps.Clone(w.NodeSelector)
-		maps.Copy(selector, pod.NodeSelector)
-		pod.NodeSelector = selector
-	}
-	if len(w.Resources.Requests)+len(w.Resources.Limits) > 0 {
-		// Init containers too, or a namespace with a quota would reject the pod.
-		for _, containers := range [][]corev1.Container{pod.InitContainers, pod.Containers} {
-			for i := range containers {
-				containers[i].Resources = w.Resources
-			}
-		}
-	}
 }
 
 // admits reports whether the workload's own constraints let it run on a node,

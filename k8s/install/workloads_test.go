@@ -1,6 +1,7 @@
 package install
 
 import (
+	"cmp"
 	"encoding/json"
 	"reflect"
 	"strings"
@@ -10,7 +11,6 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"causeway/internal/ports"
-	"causeway/k8s/install/internal/kube"
 )
 
 func withPorts(o *Options) {
@@ -47,11 +47,12 @@ func TestEveryPodHasItsComponentsSettings(t *testing.T) {
 	o := testOptions()
 	withWorkloads(&o)
 	objects := render(t, o)
-	undo, err := kube.AsEntry(o.values().undo(false))
+	undo, err := undoDaemonSet(o, undoPlan{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	objects["undo"] = undo.Object
+	objects["undo"] = undo
+	settingsOf := map[string]string{agentComponent: "agent", undoComponent: "agent", storeComponent: "etcd"}
 	pods := 0
 	for name, object := range objects {
 		var workload struct {
@@ -62,7 +63,7 @@ func TestEveryPodHasItsComponentsSettings(t *testing.T) {
 		}
 		pods++
 		pod := workload.Spec.Template.Spec
-		component := workloadOf[workload.Spec.Template.Labels[labelComponent]]
+		component := cmp.Or(settingsOf[workload.Spec.Template.Labels[labelComponent]], "controller")
 		tolerations := jsonText(pod.Tolerations)
 		if len(pod.ImagePullSecrets) != 1 || pod.NodeSelector["pool"] != component ||
 			!strings.Contains(tolerations, `"value":"`+component) ||
@@ -148,7 +149,7 @@ func TestPodOptionsAreStored(t *testing.T) {
 	if err == nil {
 		err = yaml.UnmarshalStrict(text, &stored)
 	}
-	if err != nil || jsonText(o.values().agent()) != jsonText(stored.values().agent()) ||
+	if err != nil || jsonText(podOf(t, o, agentComponent)) != jsonText(podOf(t, stored, agentComponent)) ||
 		!reflect.DeepEqual(o.Ports, stored.Ports) {
 		t.Errorf("error %v; stored:\n%s", err, text)
 	}

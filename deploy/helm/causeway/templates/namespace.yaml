@@ -1,16 +1,16 @@
-{{- /* Generated from k8s/install by go generate. Change it there. */ -}}
-{{- if dig "createNamespace" false .Values.AsMap }}
+{{/* For "helm template" and Argo CD. "helm install" has --create-namespace. */}}
+{{- if .Values.createNamespace }}
 apiVersion: v1
 kind: Namespace
 metadata:
-  annotations:
-    argocd.argoproj.io/sync-options: Prune=false,Delete=false
-    helm.sh/resource-policy: keep
-    kustomize.toolkit.fluxcd.io/prune: disabled
+  name: {{ quote .Release.Namespace }}
   labels:
-    app.kubernetes.io/name: causeway
-    app.kubernetes.io/part-of: causeway
+    {{- include "causeway.labels" "" | nindent 4 }}
     pod-security.kubernetes.io/enforce: privileged
-  name: {{ .Release.Namespace | quote }}
+  # It holds the CA and etcd's volumes, so no tool may delete it.
+  annotations:
+    helm.sh/resource-policy: keep
+    argocd.argoproj.io/sync-options: Prune=false,Delete=false
+    kustomize.toolkit.fluxcd.io/prune: disabled
 spec: {}
 {{- end }}

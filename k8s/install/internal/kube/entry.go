@@ -20,6 +20,14 @@ func OfKind(apiVersion, kind string) Entry {
 	return Entry{&unstructured.Unstructured{Object: map[string]any{"apiVersion": apiVersion, "kind": kind}}}
 }
 
+// Named returns an entry that identifies an object. namespace is empty for cluster-scoped kinds.
+func Named(apiVersion, kind, namespace, name string) Entry {
+	e := OfKind(apiVersion, kind)
+	e.SetNamespace(namespace)
+	e.SetName(name)
+	return e
+}
+
 // Entries converts typed objects to entries, without status and unset timestamps.
 func Entries(objects []runtime.Object) (out []Entry, err error) {
 	for _, object := range objects {

@@ -12,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime"
 	utilruntime "k8s.io/apimachinery/pkg/util/runtime"
+	"sigs.k8s.io/yaml"
 )
 
 // scheme holds only the kinds that are installed or read. client-go's typed
@@ -111,4 +112,26 @@ func Create[T any, P Typed[T]](ctx context.Context, c API, object P) (*T, error)
 		return nil, err
 	}
 	return FromEntry[T](created)
+}
+
+// Decode parses a YAML document. The object is typed if the scheme has its kind,
+// and nil if the document is empty.
+func Decode(document []byte) (runtime.Object, error) {
+	text, err := yaml.YAMLToJSON(document)
+	if err != nil || string(text) == "null" {
+		return nil, err
+	}
+	object := &unstructured.Unstructured{}
+	if err := object.UnmarshalJSON(text); err != nil {
+		return nil, err
+	}
+
+	if !scheme().Recognizes(object.GroupVersionKind()) {
+		return object, nil
+	}
+	typed, err := scheme().New(object.GroupVersionKind())
+	if err != nil {
+		return nil, err
+	}
+	return typed, runtime.DefaultUnstructuredConverter.FromUnstructured(object.Object, typed)
 }

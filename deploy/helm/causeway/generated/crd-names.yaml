@@ -1,0 +1,11 @@
+- serviceexports.multicluster.x-k8s.io
+- serviceimports.multicluster.x-k8s.io
+- agentqueries.causeway.io
+- agentcommands.causeway.io
+- controllercommands.causeway.io
+- ciliumnetworkpolicies.cilium.io
+- ciliumclusterwidenetworkpolicies.cilium.io
+- ciliumcidrgroups.cilium.io
+- ciliumlocalredirectpolicies.cilium.io
+- ciliumenvoyconfigs.cilium.io
+- ciliumclusterwideenvoyconfigs.cilium.io

@@ -1,0 +1,10 @@
+- gatewayclasses.gateway.networking.k8s.io
+- gateways.gateway.networking.k8s.io
+- listenersets.gateway.networking.k8s.io
+- httproutes.gateway.networking.k8s.io
+- grpcroutes.gateway.networking.k8s.io
+- tlsroutes.gateway.networking.k8s.io
+- tcproutes.gateway.networking.k8s.io
+- udproutes.gateway.networking.k8s.io
+- backendtlspolicies.gateway.networking.k8s.io
+- referencegrants.gateway.networking.k8s.io

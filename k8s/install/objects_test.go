@@ -1,0 +1,161 @@
+package install
+
+import (
+	"fmt"
+	"io/fs"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	utilruntime "k8s.io/apimachinery/pkg/util/runtime"
+
+	"causeway/deploy/helm"
+	"causeway/identity/nodeapi"
+	"causeway/identity/spiffe/svid"
+	"causeway/identity/spiffe/upstream"
+	"causeway/internal/cilium"
+	"causeway/internal/helmvalues"
+	"causeway/internal/installopt"
+	"causeway/internal/ports"
+	"causeway/internal/upgrade"
+	"causeway/k8s"
+	"causeway/k8s/etcdkeeper"
+	"causeway/k8s/etcdkeeper/plan"
+	"causeway/k8s/newnodes"
+	"causeway/k8s/nodecidrs"
+	"causeway/lb/gateway"
+	"causeway/observe/api"
+	"causeway/policy/inspection"
+)
+
+// objectOf returns one of the CLI's objects, by its kind and name.
+func objectOf[T any](t *testing.T, o Options, kind, name string) *T {
+	t.Helper()
+	all, err := objectEntries(o)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	for _, e := range all {
+		if e.GetKind() == kind && e.GetName() == name {
+			return new(decoded[T](t, jsonText(e.Object)))
+		}
+	}
+	t.Fatalf("there is no %s %s", kind, name)
+	return nil
+}
+
+// podOf returns the pod template of a component.
+func podOf(t *testing.T, o Options, component string) corev1.PodTemplateSpec {
+	t.Helper()
+	workloads, err := workloadObjects(o)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	for _, object := range workloads {
+		workload := decoded[struct {
+			Spec struct{ Template corev1.PodTemplateSpec }
+		}](t, jsonText(object))
+		if workload.Spec.Template.Labels[labelComponent] == component {
+			return workload.Spec.Template
+		}
+	}
+	t.Fatalf("there is no workload of the component %s", component)
+	return corev1.PodTemplateSpec{}
+}
+
+func configOf(t *testing.T, o Options) string {
+	t.Helper()
+	config, err := AgentConfig(o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return config
+}
+
+// controllerAccess returns the ClusterRoles of a controller that serves the gateway, and their bindings.
+func controllerAccess(o Options) []runtime.Object {
+	o.Gateway.Enabled = true
+	objects, err := renderFiles(o, nil, "controller/rbac.yaml", "controller/gateway.yaml")
+	utilruntime.Must(err)
+
+	return slices.DeleteFunc(objects, func(object runtime.Object) bool {
+		return !strings.HasPrefix(object.GetObjectKind().GroupVersionKind().Kind, "ClusterRole")
+	})
+}
+
+// templateSources returns the text of the chart's templates, by their paths.
+func templateSources(t *testing.T) map[string]string {
+	t.Helper()
+	sources := map[string]string{}
+	err := fs.WalkDir(helm.Files, "causeway/templates", func(path string, entry fs.DirEntry, err error) error {
+		if err != nil || entry.IsDir() {
+			return err
+		}
+		text, err := helm.Files.ReadFile(path)
+		sources[path] = string(text)
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return sources
+}
+
+// A template takes a misspelled value for one that is unset.
+func TestTemplatesUseOnlyDeclaredValues(t *testing.T) {
+	reference := regexp.MustCompile(`\.Values((?:\)?\.\w+)+)`)
+	for file, text := range templateSources(t) {
+		for _, match := range reference.FindAllStringSubmatch(text, -1) {
+			name := strings.ReplaceAll(match[1], ")", "")[1:]
+			isKnown := installopt.ByValue(name).Value != "" || len(installopt.Children(name)) > 0
+			if !isKnown && upgrade.CheckValue(name) == nil {
+				t.Errorf("%s: there is no value %s", file, name)
+			}
+		}
+	}
+}
+
+// The programs look for these names, paths and ports, which the templates spell out.
+func TestTemplatesAgreeWithTheConstants(t *testing.T) {
+	all := fmt.Sprint(templateSources(t))
+	for _, constant := range []any{
+		AgentName, StoreName, ControllerName, AuthorityName, OptionsName, DNSName, WorkloadCAName, UIFlowsProxy,
+		ReaderName, OperatorName, quotaName, mirrorRoleName, networkConditionName, ExternalCIDRsEnv, EnvStage,
+		path.Dir(ControllerSocket), DefaultCNIBinDir, DefaultCNIConfDir, gkeBinDir, detectedKey, grantCRD,
+		installopt.DefaultImage, installopt.SecretsDir, helmvalues.DetectedEnv, api.DefaultSocket,
+		ports.VXLAN, ports.WireGuard, ports.WireGuard2, ports.PolicyProxy, ports.Hubble, ports.UIAgent, ports.OIDC, ports.GlobalDNS,
+		k8s.TransitService, k8s.GlobalDNSService, k8s.TrustBundleName, k8s.FederationName, k8s.RevokedNodesName,
+		k8s.UpgradeBindingName, k8s.TaintNotReady, k8s.TaintNotReadyAutoscaler, k8s.TaintCiliumNotReady,
+		etcdkeeper.StateName, etcdkeeper.SpecKey, etcdkeeper.Env, etcdkeeper.HoldLabel, etcdkeeper.AutoscalerStatus,
+		plan.DataRoot, plan.PodName(plan.MaxSlots - 1), plan.ClaimName(plan.MaxSlots - 1),
+		newnodes.AgentBinding, newnodes.Taint.Key, newnodes.Taint.Value, nodecidrs.Name, nodeapi.DirectoryName,
+		cilium.ConfigName, cilium.HandoverName, cilium.MeshService, inspection.RootName, inspection.BundleName,
+		svid.DefaultCSIDriver, svid.DefaultKubeletDir, upstream.VaultTokenDir, gateway.IngressControllerName,
+		upgrade.CheckValue("masqueradePeers").Error()[:60],
+	} {
+		if !strings.Contains(all, fmt.Sprint(constant)) {
+			t.Errorf("no template has %v", constant)
+		}
+	}
+}
+
+func TestAgentsRestartWhenTheirConfigurationChanges(t *testing.T) {
+	hash := func(o Options) string { return podOf(t, o, agentComponent).Annotations["causeway.io/config"] }
+	o := testOptions()
+	before := hash(o)
+
+	o.Image = "example.com/causeway:v2"
+	if hash(o) != before {
+		t.Error("the hash has changed without the configuration")
+	}
+	o.Limits.Backends = 1000
+	if hash(o) == before {
+		t.Error("the configuration has changed without the hash")
+	}
+}
