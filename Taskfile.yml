@@ -394,7 +394,10 @@ tasks:
   gen:
     desc: "Generate the BPF objects and bindings, protobuf code, the Helm chart and the references"
     deps: [clang, protoc]
-    cmd: go generate ./...
+    cmds:
+      # The other generators are compiled with the table of options.
+      - go generate ./internal/installopt
+      - go generate ./...
 
   image:
     desc: "Build or push the OCI image without a container engine"
@@ -486,7 +489,7 @@ tasks:
       - |
         tar --exclude=./.git --exclude=./.task --exclude=node_modules -cf - . | tar -xf - -C "$COPY"
         (cd "$COPY" && go generate ./...)
-        for dir in datapath clustermesh/peering deploy/helm k8s/install docs/use; do
+        for dir in datapath clustermesh/peering deploy/helm internal/installopt k8s/install docs/use; do
           diff -rq "$dir" "$COPY/$dir" || {
             echo "generated files are not current: run go tool task gen and commit the result"
             exit 1

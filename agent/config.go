@@ -4,8 +4,8 @@ import (
 	"net/netip"
 
 	"causeway/identity"
+	"causeway/k8s/settings"
 	"causeway/observe/api"
-	"causeway/observe/flow"
 	"causeway/policy"
 )
 
@@ -35,7 +35,7 @@ type Config struct {
 	// Source NAT for pod traffic that leaves the mesh.
 	Masquerade MasqueradeConfig `json:"masquerade,omitzero"`
 	// How Services are served to external clients.
-	LoadBalancer LoadBalancerConfig `json:"loadBalancer,omitzero"`
+	LoadBalancer settings.LoadBalancer `json:"loadBalancer,omitzero"`
 	// Sizes of the BPF maps that grow with the mesh.
 	Maps MapsConfig `json:"maps,omitzero"`
 	// [BIG TCP](big-tcp.md) for pods: off, on or auto. It raises the GSO and GRO
@@ -153,16 +153,8 @@ type ClusterConfig struct {
 	Labels map[string]string `json:"labels,omitempty"`
 }
 
-// PolicyConfig holds the policy mode, which should be the same on all nodes.
-type PolicyConfig struct {
-	// The [policy mode](policy-modes.md): default, always to isolate pods without a
-	// policy too, or never to ignore policies. If unset, it is default, or Cilium's
-	// mode alongside Cilium.
-	Mode policy.Enforcement `json:"mode,omitempty"`
-	// Reports the traffic that policies or the mode would deny, and allows it.
-	// Default false.
-	Audit bool `json:"audit,omitempty"`
-}
+// PolicyConfig holds the policy mode.
+type PolicyConfig settings.Policy
 
 func (c PolicyConfig) mode() policy.Mode { return policy.Mode{Enforcement: c.Mode, Audit: c.Audit} }
 
@@ -287,19 +279,8 @@ type TransitConfig struct {
 	Cgroup string `json:"cgroup,omitempty"`
 }
 
-// MasqueradeConfig configures source NAT. In chained mode the primary CNI
-// plugin masquerades instead.
-type MasqueradeConfig struct {
-	// Source-NAT pod traffic that leaves the mesh to the node's IP. If false,
-	// external hosts need routes to the pod CIDRs. Default true.
-	Enabled *bool `json:"enabled,omitempty"`
-	// Destination CIDRs that can route to pods and need no masquerading, such
-	// as [192.0.2.0/24]. Default: none.
-	Exclude []netip.Prefix `json:"exclude,omitempty"`
-	// Masquerade TCP [in BPF](cni.md#bpf-masquerading),
-	// which bypasses the node's nftables and iptables rules. Default false.
-	BPF bool `json:"bpf,omitempty"`
-}
+// MasqueradeConfig configures source NAT.
+type MasqueradeConfig settings.Masquerade
 
 // MapsConfig sets the [sizes of BPF maps](sizing.md#limits), from 64 to 16777216
 // entries. An agent resizes its maps when it starts, and keeps their entries.
@@ -318,19 +299,6 @@ type MapsConfig struct {
 	Connections int `json:"connections,omitempty"`
 }
 
-// LoadBalancerConfig configures node ports, load balancer IPs and external IPs.
-type LoadBalancerConfig struct {
-	// How a backend is selected for external clients, unless a Service's annotation
-	// says otherwise: random or [maglev](annotations.md#maglev). Default random.
-	Algorithm string `json:"algorithm,omitempty"`
-	// Do not serve the [externalIPs](services.md#external-ips) of Kubernetes
-	// Services. Not available in chained mode. Default false.
-	IgnoreExternalIPs bool `json:"ignoreExternalIPs,omitempty"`
-	// Names of [L3 interfaces](services.md#l3-interfaces), such as tailscale0 or wg0,
-	// that serve external clients too. Not available in chained mode. Default: none.
-	L3Interfaces []string `json:"l3Interfaces,omitempty"`
-}
-
 // MetricsConfig configures the Prometheus endpoint.
 type MetricsConfig struct {
 	// Listen address for /metrics, such as 127.0.0.1:9464 or :9464. The
@@ -339,53 +307,7 @@ type MetricsConfig struct {
 }
 
 // FlowsConfig configures flow records.
-type FlowsConfig struct {
-	// Record flows on this node. If false, the datapath and the proxies skip
-	// that work, and the node's traffic is visible only at its other end.
-	// Default true.
-	Enabled *bool `json:"enabled,omitempty"`
-	// Number of recent records that the node keeps, 128 to 1048576. Each takes
-	// about 1 KiB of memory. Default 8192.
-	Buffer int `json:"buffer,omitempty"`
-	// Share L7 details with a peer for traffic between its cluster and this node:
-	// the hosts, paths, routes and trace IDs of requests, and DNS queries. Default
-	// false: the peer sees only a request's method, status and latency.
-	ShareRequests bool `json:"shareRequests,omitempty"`
-	// Maximum number of series per flow metric, 64 to 65536. Further label values
-	// are reported as "other". Default 1024.
-	MetricSeries int `json:"metricSeries,omitempty"`
-	// Export of this node's records. Default: none.
-	Export FlowExportConfig `json:"export,omitzero"`
-}
-
-// FlowExportConfig configures the export of flow records.
-type FlowExportConfig struct {
-	// Export to rotating JSON-lines files.
-	File FlowFileConfig `json:"file,omitzero"`
-	// Export as OpenTelemetry logs over OTLP/gRPC.
-	OTLP FlowOTLPConfig `json:"otlp,omitzero"`
-	// Export only records that match one of these
-	// [filters](monitoring.md#filters). Default: all records.
-	Include []flow.Filter `json:"include,omitempty"`
-	// Do not export records that match one of these filters. Default: none.
-	Exclude []flow.Filter `json:"exclude,omitempty"`
-}
-
-// FlowFileConfig configures the export to files.
-type FlowFileConfig struct {
-	// Absolute path of the current file. Rotated files are next to it, with a
-	// timestamp in their name. Default: disabled.
-	Path string `json:"path,omitempty"`
-	// Line format: hubble, which the hubble CLI can replay, or causeway, which
-	// is smaller and includes byte counts. Default hubble.
-	Format string `json:"format,omitempty"`
-	// Size in MiB at which the file is rotated. Default 10.
-	MaxSize int `json:"maxSize,omitempty"`
-	// Number of rotated files to keep. Default 5.
-	MaxBackups int `json:"maxBackups,omitempty"`
-	// Compress rotated files with gzip. Default false.
-	Compress bool `json:"compress,omitempty"`
-}
+type FlowsConfig settings.Flows[FlowOTLPConfig]
 
 // FlowOTLPConfig configures the export over OTLP.
 type FlowOTLPConfig struct {

@@ -10,6 +10,7 @@ import (
 
 	"causeway/agent"
 	"causeway/cmd/clustermesh/internal/cli"
+	"causeway/k8s/settings"
 	"causeway/observe/flow"
 )
 
@@ -19,8 +20,8 @@ func TestFlowOptionsSurviveAnUpgrade(t *testing.T) {
 		--flow-otlp=otel:4317 --flow-otlp-ca-secret=a --flow-otlp-cert-secret=b --flow-otlp-headers-secret=c
 		--flow-include={"verdicts":["dropped"]} --flow-exclude={"protocols":["dns","icmp"]} --trace-otlp=http://otel:4317 --trace-sample-rate=0`)...)
 	const secrets = "/etc/causeway-secrets/otlp-"
-	want := agent.FlowsConfig{Buffer: 500, MetricSeries: 64, ShareRequests: true, Export: agent.FlowExportConfig{
-		File: agent.FlowFileConfig{Path: "/host/var/log/c/flows.json", Format: "causeway", MaxSize: 2, MaxBackups: 3, Compress: true},
+	want := agent.FlowsConfig{Buffer: 500, MetricSeries: 64, ShareRequests: true, Export: settings.FlowExport[agent.FlowOTLPConfig]{
+		File: settings.FlowFile{Path: "/host/var/log/c/flows.json", Format: "causeway", MaxSize: 2, MaxBackups: 3, Compress: true},
 		OTLP: agent.FlowOTLPConfig{
 			Endpoint: "otel:4317", CAFile: secrets + "ca/ca.crt", CertFile: secrets + "cert/tls.crt", KeyFile: secrets + "cert/tls.key", HeadersFile: secrets + "headers/headers",
 		},
@@ -45,7 +46,7 @@ func TestFlowOptionsSurviveAnUpgrade(t *testing.T) {
 		t.Error("the export directory is not mounted")
 	}
 	want.Enabled = new(false)
-	want.Export = agent.FlowExportConfig{Exclude: want.Export.Exclude}
+	want.Export = settings.FlowExport[agent.FlowOTLPConfig]{Exclude: want.Export.Exclude}
 	if manifest := upgrade("--flows=false", "--flow-file=", "--flow-otlp=", "--flow-include="); strings.Contains(manifest, "/var/log/c") || strings.Contains(manifest, secrets) {
 		t.Error("volumes are left after the export has stopped")
 	}

@@ -2,39 +2,33 @@ package main
 
 import (
 	"fmt"
-	"go/ast"
-	"go/parser"
-	"go/token"
-	"path/filepath"
-	"reflect"
-	"strconv"
 	"strings"
 	"unicode/utf8"
+
+	"causeway/deploy/internal/structdoc"
 )
 
 // configuration makes a table of each block of the agent's configuration, from
 // the structs of agent/*config.go and the comments of their fields.
 func configuration(root string) (string, error) {
-	structs, err := structsOf(filepath.Join(root, "agent", "*config.go"))
+	source, err := structdoc.Read(root, "agent/*config.go", "k8s/settings/*.go")
 	if err != nil {
 		return "", err
 	}
+
 	var top, blocks strings.Builder
-	for _, f := range structs["Config"].Fields.List {
-		name, about, err := describe(f)
+	for _, f := range source.Fields("agent", "Config") {
+		about, err := describe(f)
 		if err != nil {
 			return "", err
 		}
-		if name == "-" { // not in the file
+		if len(f.Fields) == 0 {
+			fmt.Fprintf(&top, "| `%s` | %s |\n", f.Name, about)
 			continue
 		}
-		block, ok := f.Type.(*ast.Ident)
-		if !ok || structs[block.Name] == nil {
-			fmt.Fprintf(&top, "| `%s` | %s |\n", name, about)
-			continue
-		}
-		fmt.Fprintf(&blocks, "## %s\n\n%s\n\n| Field | Description |\n|---|---|\n", name, wrap(about))
-		if err := writeFields(&blocks, structs, name, structs[block.Name]); err != nil {
+
+		fmt.Fprintf(&blocks, "## %s\n\n%s\n\n| Field | Description |\n|---|---|\n", f.Name, wrap(about))
+		if err := writeFields(&blocks, f.Name, f.Fields); err != nil {
 			return "", err
 		}
 		blocks.WriteString("\n")
@@ -42,70 +36,38 @@ func configuration(root string) (string, error) {
 	return blocks.String() + "## Top-level fields\n\n| Field | Description |\n|---|---|\n" + top.String(), nil
 }
 
-// structsOf returns the struct types in the files that match a pattern, by name.
-func structsOf(pattern string) (map[string]*ast.StructType, error) {
-	names, err := filepath.Glob(pattern)
-	if err != nil {
-		return nil, err
-	}
-	structs := map[string]*ast.StructType{}
-	for _, name := range names {
-		file, err := parser.ParseFile(token.NewFileSet(), name, nil, parser.ParseComments)
-		if err != nil {
-			return nil, err
-		}
-		ast.Inspect(file, func(n ast.Node) bool {
-			if t, ok := n.(*ast.TypeSpec); ok {
-				if s, ok := t.Type.(*ast.StructType); ok {
-					structs[t.Name.Name] = s
-				}
-			}
-			return true
-		})
-	}
-	return structs, nil
-}
-
 // writeFields writes a row for each field of a block, including nested blocks.
-func writeFields(to *strings.Builder, structs map[string]*ast.StructType, path string, block *ast.StructType) error {
-	for _, f := range block.Fields.List {
-		if !f.Names[0].IsExported() {
-			continue
-		}
-		name, about, err := describe(f)
+func writeFields(to *strings.Builder, path string, fields []structdoc.Field) error {
+	for _, f := range fields {
+		about, err := describe(f)
 		if err != nil {
 			return err
 		}
-		fmt.Fprintf(to, "| `%s.%s` | %s |\n", path, name, about)
-		kind := f.Type
-		if list, ok := kind.(*ast.ArrayType); ok {
-			kind = list.Elt
+		name := path + "." + f.Name
+		fmt.Fprintf(to, "| `%s` | %s |\n", name, about)
+
+		if f.IsList {
 			name += "[]"
 		}
-		if inner, ok := kind.(*ast.Ident); ok && structs[inner.Name] != nil {
-			if err := writeFields(to, structs, path+"."+name, structs[inner.Name]); err != nil {
-				return err
-			}
+		if err := writeFields(to, name, f.Fields); err != nil {
+			return err
 		}
 	}
 	return nil
 }
 
-// describe returns a field's name in YAML, and its comment as one line.
-func describe(f *ast.Field) (name, about string, err error) {
-	tag, err := strconv.Unquote(f.Tag.Value)
-	if err != nil {
-		return "", "", err
-	}
-	name, options, _ := strings.Cut(reflect.StructTag(tag).Get("json"), ",")
-	about = strings.Join(strings.Fields(f.Doc.Text()), " ")
+// describe returns a field's comment as a table cell.
+func describe(f structdoc.Field) (string, error) {
+	about := f.Prose
 	if about == "" {
-		return "", "", fmt.Errorf("agent/config.go: %s has no comment: describe its purpose, unit, default and trade-offs", f.Names[0].Name)
+		return "", fmt.Errorf("agent/config.go: %s has no comment: describe its purpose, unit, default and trade-offs", f.GoName)
 	}
-	if _, block := f.Type.(*ast.Ident); options == "" && !strings.Contains(about, "Default") && !(block && strings.HasSuffix(f.Type.(*ast.Ident).Name, "Config")) {
+
+	isBlock := len(f.Fields) > 0 && !f.IsList
+	if !f.Optional && !isBlock && !strings.Contains(about, "Default") {
 		about += " Required."
 	}
-	return name, strings.ReplaceAll(about, "|", `\|`), nil
+	return strings.ReplaceAll(about, "|", `\|`), nil
 }
 
 // wrap wraps text at the docs' width of 100 columns.

@@ -2,13 +2,13 @@ package main
 
 import (
 	"fmt"
-	"go/ast"
 	"maps"
 	"os"
 	"slices"
 	"strings"
 	"testing"
 
+	"causeway/deploy/internal/structdoc"
 	"causeway/internal/annotations"
 )
 
@@ -37,8 +37,7 @@ func TestPagesAreCurrent(t *testing.T) {
 
 // A field without a comment would produce an empty row.
 func TestFieldWithoutComment(t *testing.T) {
-	field := &ast.Field{Names: []*ast.Ident{ast.NewIdent("Quota")}, Type: ast.NewIdent("int"), Tag: &ast.BasicLit{Value: "`json:\"quota,omitempty\"`"}}
-	if _, _, err := describe(field); err == nil || !strings.Contains(err.Error(), "Quota has no comment") {
+	if _, err := describe(structdoc.Field{GoName: "Quota", Name: "quota"}); err == nil || !strings.Contains(err.Error(), "Quota has no comment") {
 		t.Errorf("got %v", err)
 	}
 }

@@ -1,20 +1,20 @@
-// Package installopt declares the options of a Kubernetes installation. The CLI's
+// Package installopt lists the options of a Kubernetes installation. The CLI's
 // flags, the chart's values and schema, the agents' configuration, messages for
 // Helm users, the rollback check and the reference page derive from [All].
-// docs/develop/recipes.md shows how to add one.
 //
-// An option's type is that of its field in install.Options. This package reaches
-// the field by reflection, so that agents need not import the installer.
+// The list is generated from the options' declarations in package k8s/install/options, so that
+// agents can use it without importing the installer. It reaches their fields by reflection.
 package installopt
 
 import (
-	"cmp"
 	"fmt"
 	"reflect"
 	"regexp"
 	"slices"
 	"strings"
 )
+
+//go:generate go run causeway/deploy/optiontable ../..
 
 // An Option is a flag of "clustermesh install" and its Helm value.
 type Option struct {
@@ -24,8 +24,8 @@ type Option struct {
 	// Since is the first version with the flag or the value, or empty if the previous
 	// release has them.
 	Since string
-	// Field is the dotted JSON name in install.Options, if it differs from Value.
-	Field string
+	// Stored is the dotted name in the stored options if it differs from Value, or NotStored.
+	Stored string
 	// Usage is the flag's help. Doc replaces it in values.yaml and the reference.
 	Usage, Doc string
 
@@ -47,7 +47,7 @@ type Option struct {
 	// describes. Both the CLI and the chart's schema check that.
 	Min, Max      float64
 	Pattern, Want string
-	// Schema replaces the derived schema. install.Options.Check must then have the
+	// Schema replaces the derived schema. Options.Check must then have the
 	// same rule.
 	Schema Schema
 
@@ -61,8 +61,8 @@ type Option struct {
 	Controller bool
 }
 
-// NoField is the Field of an option that install.Options does not store.
-const NoField = "-"
+// NotStored marks an option that only the chart has, or that applies to one change.
+const NotStored = "-"
 
 // Constants that the table shares with the installer.
 const (
@@ -110,8 +110,8 @@ func Children(section string) (names []string) {
 	return names
 }
 
-// In returns the option's field in an *install.Options, or the zero Value.
-func (o Option) In(options any) reflect.Value { return FieldAt(options, cmp.Or(o.Field, o.Value)) }
+// In returns the option's field in a struct that has the values.
+func (o Option) In(options any) reflect.Value { return FieldAt(options, o.Value) }
 
 // IsSet reports whether the option's field is neither zero nor empty.
 func (o Option) IsSet(options any) bool {
@@ -186,8 +186,6 @@ func (o Option) Description() string {
 	}
 	return text
 }
-
-func withDefault(usage string, value any) string { return fmt.Sprintf("%s (default %v)", usage, value) }
 
 // FieldAt returns a struct's nested field by its dotted JSON name, or the zero Value.
 func FieldAt(object any, path string) reflect.Value {

@@ -220,19 +220,19 @@ func (c *Cluster) adaptPorts(ctx context.Context, o *Options, f *Findings) error
 // StorageClass. New EKS clusters are usually both.
 func (c *Cluster) adaptStore(ctx context.Context, s podnetwork.Survey, o *Options, f *Findings) error {
 	eligible := o.storeCandidates(s.Nodes)
-	if n := len(chooseNodes(eligible, installopt.DefaultMembers)); o.Members == 0 && 0 < n && n < installopt.DefaultMembers {
-		o.Members = 1
+	if n := len(chooseNodes(eligible, installopt.DefaultMembers)); o.Etcd.Members == 0 && 0 < n && n < installopt.DefaultMembers {
+		o.Etcd.Members = 1
 		f.detect(oneMemberDetected)
 	}
-	if o.StorageClass != "" || len(o.StoreNodes) > 0 {
+	if o.Etcd.StorageClass != "" || len(o.Etcd.Nodes) > 0 {
 		return nil
 	}
 	if err := c.preflight.checkStorage(ctx, *o); !errors.Is(err, errNoDefaultClass) {
 		return nil // the preflight checks report other errors
 	}
-	members := cmp.Or(o.Members, installopt.DefaultMembers)
+	members := cmp.Or(o.Etcd.Members, installopt.DefaultMembers)
 	if chosen := chooseNodes(eligible, members); len(chosen) == members {
-		o.StoreNodes = chosen
+		o.Etcd.Nodes = chosen
 		f.Warnings = append(f.Warnings,
 			fmt.Sprintf("there is no default StorageClass, so etcd stores its data on the disks of %s. "+
 				"Members move when nodes are drained. To outlive the loss of all nodes, "+

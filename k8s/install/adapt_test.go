@@ -88,7 +88,7 @@ func TestAdapt(t *testing.T) {
 			want:    "true [192.168.0.0/16] 4799 [] 0 []", findings: []string{"4789 is used by Calico"},
 		},
 		"flags win": {
-			objects: calico, given: Options{VXLANPort: 5000, PodCIDRs: []netip.Prefix{netip.MustParsePrefix("192.168.0.0/18")}, Members: 3},
+			objects: calico, given: Options{VXLANPort: 5000, PodCIDRs: []netip.Prefix{netip.MustParsePrefix("192.168.0.0/18")}, Etcd: Etcd{Members: 3}},
 			want: "true [192.168.0.0/18] 5000 [] 3 []",
 		},
 		"Calico with host-local": {
@@ -130,8 +130,8 @@ func TestAdapt(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if got := fmt.Sprint(o.RouteByAddress, o.PodCIDRs, o.VXLANPort, o.Ports.WireGuard, o.Members,
-				o.StoreNodes); got != tc.want {
+			if got := fmt.Sprint(o.RouteByAddress, o.PodCIDRs, o.VXLANPort, o.Ports.WireGuard, o.Etcd.Members,
+				o.Etcd.Nodes); got != tc.want {
 				t.Errorf("got options %s, want %s", got, tc.want)
 			}
 			findings := strings.Join(append(f.Detected, f.Warnings...), "\n")
@@ -187,7 +187,7 @@ func TestUnsupportedPlatforms(t *testing.T) {
 			"nodes": "[" + strings.Join(tc.nodes, ",") + "]", "felixconfigurations": tc.felix,
 		})
 		warnings, err := c.CheckPlatform(t.Context(),
-			Options{Mode: ModeChained, Agent: Workload{NodeSelector: tc.selector}}, tc.skipVirtual)
+			Options{Mode: ModeChained, Agent: Agent{NodeSelector: tc.selector}}, tc.skipVirtual)
 		if (err == nil) != (tc.err == "") || (err != nil && !strings.Contains(err.Error(), tc.err)) {
 			t.Errorf("%s: got error %v, want %q", name, err, tc.err)
 		}

@@ -40,7 +40,7 @@ func (c *Cluster) CheckAgentChange(
 	if nodes, err = c.api.withoutFailedAgents(ctx, has.Namespace, nodes); err != nil {
 		return nil, err
 	}
-	if err := checkAgentsStay(nodes, has.Agent, wanted.Agent); err != nil {
+	if err := checkAgentsStay(nodes, has.Agent.Workload, wanted.Agent.Workload); err != nil {
 		return nil, err
 	}
 	return c.CheckPlatform(ctx, wanted, true) // Virtual nodes were accepted at installation.

@@ -68,7 +68,7 @@ func (det detector) advertisedPort(ctx context.Context) string {
 // apiServerWarnings suggests kubeadm's name for the API server if the options have
 // an IP.
 func (det detector) apiServerWarnings(ctx context.Context, o Options) []string {
-	if o.APIServer == "" || hasHostName(o.APIServer) {
+	if o.APIServer.Host == "" || hasHostName(o.APIServer.String()) {
 		return nil
 	}
 	endpoint, err := det.controlPlaneEndpoint(ctx)

@@ -34,7 +34,7 @@ func TestDetectAPIServer(t *testing.T) {
 func TestWarningAboutAnAPIServerIP(t *testing.T) {
 	c := clusterWithEndpoint(t, "api.east:6443")
 	for installed, want := range map[string]bool{"192.0.2.1:6443": true, "other.east:6443": false, "": false} {
-		got := fmt.Sprint(c.detector.apiServerWarnings(t.Context(), Options{APIServer: installed}))
+		got := fmt.Sprint(c.detector.apiServerWarnings(t.Context(), Options{APIServer: ParseAPIServer(installed)}))
 		if strings.Contains(got, "--api-server to api.east:6443") != want {
 			t.Errorf("with %q: %s", installed, got)
 		}

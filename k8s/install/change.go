@@ -36,7 +36,7 @@ type Planning struct {
 // installed options, or is nil. The findings are valid even with an error.
 func (c *Cluster) Plan(ctx context.Context, has, o *Options, p Planning) (f Findings, err error) {
 	var warnings []string
-	listed := o.StoreNodes
+	listed := o.Etcd.Nodes
 	chosen := p.KeepMembers || o.choosesMembers(has)
 	small, err := c.fitStore(ctx, has, o)
 	if err != nil {
@@ -76,7 +76,7 @@ func (c *Cluster) Plan(ctx context.Context, has, o *Options, p Planning) (f Find
 		return f, err
 	}
 	o.SetDefaults()
-	o.growsStore = o.Members == 1 && !chosen
+	o.growsStore = o.Etcd.Members == 1 && !chosen
 	f.Warnings = append(f.Warnings, c.detector.awsWarnings(ctx, *o)...)
 	f.Warnings = append(f.Warnings, c.detector.envoyWarnings(ctx, *o)...)
 	if err := c.detector.describePolicyMode(ctx, *o, &f); err != nil {
@@ -85,9 +85,9 @@ func (c *Cluster) Plan(ctx context.Context, has, o *Options, p Planning) (f Find
 	f.Warnings = append(f.Warnings, c.detector.apiServerWarnings(ctx, *o)...)
 	f.Warnings = append(f.Warnings, c.detector.webhookWarnings(ctx, *o)...)
 	if o.Release != "" {
-		o.StoreNodes = listed // The chart is rendered already. The controller remembers a choice.
+		o.Etcd.Nodes = listed // The chart is rendered already. The controller remembers a choice.
 		// Default directories that have worked so far are not questioned.
-		unproven := has == nil || has.CNIBinDir+has.CNIConfDir != ""
+		unproven := has == nil || has.CNI.BinDir+has.CNI.ConfDir != ""
 		err = c.detectForChart(ctx, o, unproven && !p.SkipChecks)
 	} else {
 		err = c.Detect(ctx, o)
@@ -123,12 +123,12 @@ func (c *Cluster) detectForChart(ctx context.Context, o *Options, check bool) er
 	if err := c.detector.detectCNIDirs(ctx, &found); err != nil {
 		return err
 	}
-	if found.CNIBinDir == o.CNIBinDir && found.CNIConfDir == o.CNIConfDir {
+	if found.CNI.BinDir == o.CNI.BinDir && found.CNI.ConfDir == o.CNI.ConfDir {
 		return nil
 	}
-	advice := "cni.binDir=" + found.CNIBinDir
-	if found.CNIConfDir != "" {
-		advice += " and cni.confDir=" + found.CNIConfDir
+	advice := "cni.binDir=" + found.CNI.BinDir
+	if found.CNI.ConfDir != "" {
+		advice += " and cni.confDir=" + found.CNI.ConfDir
 	}
 	return fmt.Errorf("the nodes' container runtime does not use the default CNI directories: set %s", advice)
 }

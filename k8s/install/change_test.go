@@ -23,7 +23,7 @@ func TestPlanOnADefaultKubeadmCluster(t *testing.T) {
 			"kubeadm-config": `{apiVersion: v1, kind: ConfigMap, data: {ClusterConfiguration: "{controlPlaneEndpoint: ` +
 				`'api.east:6443', networking: {serviceSubnet: 10.96.0.0/12, podSubnet: '` + tc.podSubnet + `'}}"}}`,
 		})
-		o := Options{ClusterName: "east", Mode: tc.mode, StoreToken: "token"}
+		o := Options{ClusterName: "east", Mode: tc.mode, Etcd: Etcd{Token: "token"}}
 
 		_, err := c.Plan(t.Context(), nil, &o, Planning{})
 		if err == nil {
@@ -33,7 +33,7 @@ func TestPlanOnADefaultKubeadmCluster(t *testing.T) {
 			err = c.preflight.checkNetwork(t.Context(), o)
 		}
 
-		got := fmt.Sprintf("%s, API server %s, etcd on %v", o.Mode, o.APIServer, o.StoreNodes)
+		got := fmt.Sprintf("%s, API server %s, etcd on %v", o.Mode, o.APIServer, o.Etcd.Nodes)
 		if err != nil {
 			got = err.Error()
 		}

@@ -148,7 +148,7 @@ var errNoDefaultClass = errors.New("there is no default StorageClass for the etc
 
 // checkStorage rejects volume claims that could never be bound.
 func (pf preflight) checkStorage(ctx context.Context, o Options) error {
-	if len(o.StoreNodes) > 0 {
+	if len(o.Etcd.Nodes) > 0 {
 		return nil
 	}
 	classes, err := pf.api.Resource(kube.OfKind("storage.k8s.io/v1", "StorageClass")).List(ctx, metav1.ListOptions{})
@@ -157,14 +157,14 @@ func (pf preflight) checkStorage(ctx context.Context, o Options) error {
 	}
 	var names []string
 	for _, class := range classes.Items {
-		if class.GetName() == o.StorageClass || (o.StorageClass == "" && class.GetAnnotations()[defaultClass] == "true") {
+		if class.GetName() == o.Etcd.StorageClass || (o.Etcd.StorageClass == "" && class.GetAnnotations()[defaultClass] == "true") {
 			return nil
 		}
 		names = append(names, class.GetName())
 	}
-	if o.StorageClass != "" {
+	if o.Etcd.StorageClass != "" {
 		return fmt.Errorf("there is no StorageClass %s for the etcd volumes: pass --etcd-storage-class with one of %s",
-			o.StorageClass, orNone(names))
+			o.Etcd.StorageClass, orNone(names))
 	}
 	return fmt.Errorf("%w: pass --etcd-storage-class with one of %s", errNoDefaultClass, orNone(names))
 }
@@ -175,9 +175,9 @@ func (pf preflight) checkNodes(ctx context.Context, o Options) error {
 	if err != nil {
 		return fmt.Errorf("the API server %s: list Nodes: %w", pf.api.Host, err)
 	}
-	if n := len(nodes); n < o.Members {
+	if n := len(nodes); n < o.Etcd.Members {
 		return fmt.Errorf("the cluster has %d nodes, but the %d etcd members need one each: pass --etcd-members 1",
-			n, o.Members)
+			n, o.Etcd.Members)
 	}
 	return checkStoreNodes(nodes, o)
 }

@@ -24,7 +24,7 @@ func (det detector) checkCIDRs(ctx context.Context, has *Options, o Options, f *
 		return err
 	}
 	f.Warnings = append(f.Warnings, allocatorWarnings(s, o)...)
-	s.Nodes = slices.DeleteFunc(s.Nodes, func(n corev1.Node) bool { return !runsAgent(o.Agent, &n) })
+	s.Nodes = slices.DeleteFunc(s.Nodes, func(n corev1.Node) bool { return !runsAgent(o.Agent.Workload, &n) })
 	actual := Options{Namespace: o.Namespace, Release: o.Release}
 	if err := det.detectCIDRs(ctx, &actual); isTransient(err) { // Flags override an invalid kubeadm-config.
 		return err

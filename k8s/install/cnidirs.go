@@ -21,7 +21,7 @@ type cniDirs struct{ bin, conf string }
 // detectCNIDirs sets the runtime's CNI directories if the nodes show that they
 // are not the defaults.
 func (det detector) detectCNIDirs(ctx context.Context, o *Options) error {
-	if o.CNIBinDir != "" || o.CNIConfDir != "" {
+	if o.CNI.BinDir != "" || o.CNI.ConfDir != "" {
 		return nil
 	}
 	nodes, err := kube.List[corev1.Node](ctx, det.api, "", metav1.ListOptions{})
@@ -38,8 +38,8 @@ func (det detector) detectCNIDirs(ctx context.Context, o *Options) error {
 				"one: use nodes of the same kind and version, or pass --cni-bin-dir and --cni-conf-dir",
 				nodes[0].Name, nodes[i].Name)
 		}
-		o.CNIBinDir = dirs.bin
-		o.CNIConfDir = dirs.conf
+		o.CNI.BinDir = dirs.bin
+		o.CNI.ConfDir = dirs.conf
 	}
 	return nil
 }

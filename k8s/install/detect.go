@@ -23,12 +23,12 @@ func (c *Cluster) Detect(ctx context.Context, o *Options) error {
 	if err := c.detector.detectCIDRs(ctx, o); err != nil {
 		return err
 	}
-	if o.APIServer == "" && o.Mode == ModeCNI {
+	if o.APIServer.Host == "" && o.Mode == ModeCNI {
 		server, err := c.detector.detectAPIServer(ctx)
 		if err != nil {
 			return err
 		}
-		o.APIServer = server
+		o.APIServer = ParseAPIServer(server)
 	}
 	return c.detector.detectCNIDirs(ctx, o)
 }

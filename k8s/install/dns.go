@@ -7,12 +7,15 @@ import (
 	"slices"
 )
 
-// ClustersetDNS configures a DNS server for clusterset.local, to which cluster
-// DNS forwards the zone. It is not part of the controller, which uses the host
-// network and holds the CA.
+// ClustersetDNS configures a DNS server for clusterset.local, to which cluster DNS forwards the
+// zone.
 type ClustersetDNS struct {
+	// --clusterset-dns: run a DNS server for clusterset.local, to which cluster DNS can forward the zone
+	// +default: false
+	// +resets: clustersetDNS
 	Enabled bool `json:"enabled,omitempty"`
-	// ClusterIP is the Service's address. If it is empty, Kubernetes picks one.
+
+	// --clusterset-dns-ip: cluster `IP` of that server (default: Kubernetes picks one)
 	ClusterIP string `json:"clusterIP,omitempty"`
 }
 

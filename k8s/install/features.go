@@ -48,7 +48,7 @@ func featureObjects(namespace, file string) []runtime.Object {
 	o := Options{Namespace: namespace}
 	o.Gateway.Enabled = true
 	o.WorkloadIdentity.Enabled = true
-	o.TLSInspection = true
+	o.TLSInspection.Enabled = true
 
 	objects, err := renderFiles(o, nil, file)
 	utilruntime.Must(err) // The template is embedded, and the options are fixed.

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"causeway/k8s/settings"
 	"causeway/observe/dashboards"
 	"causeway/observe/flow"
 )
@@ -14,8 +15,8 @@ func withExport(o *Options) {
 	o.Hubble = Hubble{Port: 7959, LoopbackPort: 4245}
 	o.AccessLog = true
 	o.Tracing = Tracing{Endpoint: "https://[2001:db8::1]:4317", SampleRate: new(0.25), CASecret: "tempo"}
-	o.Flows = Flows{Buffer: 1 << 20, MetricSeries: 4096, ShareRequests: true, Export: FlowExport{
-		File:    FlowFile{Path: "/var/log/causeway/flows.json", Format: "causeway", MaxSize: 50, MaxBackups: 2, Compress: true},
+	o.Flows = settings.Flows[FlowOTLP]{Buffer: 1 << 20, MetricSeries: 4096, ShareRequests: true, Export: settings.FlowExport[FlowOTLP]{
+		File:    settings.FlowFile{Path: "/var/log/causeway/flows.json", Format: "causeway", MaxSize: 50, MaxBackups: 2, Compress: true},
 		OTLP:    FlowOTLP{Endpoint: "otel.example.com:4317", CASecret: "ca", CertSecret: "123", HeadersSecret: "token"},
 		Include: []flow.Filter{{Verdicts: []flow.Verdict{flow.Dropped}, Destination: flow.EndFilter{Ports: []uint16{443}}}},
 		Exclude: []flow.Filter{{Paths: []string{`^/a{2}<{{b}}: #"\.`}}},
@@ -23,18 +24,18 @@ func withExport(o *Options) {
 }
 
 func TestFlagsAndChartRejectTheSameSettings(t *testing.T) {
-	for flag, change := range map[string]func(*Flows, *Tracing){
-		"--flow-buffer":           func(f *Flows, _ *Tracing) { f.Buffer = 5 },
-		"--flow-file:":            func(f *Flows, _ *Tracing) { f.Export.File.Path = "/var/../flows.json" },
-		"--flow-file-format":      func(f *Flows, _ *Tracing) { f.Export.File.Format = "hubble2" },
-		"--flow-file-backups":     func(f *Flows, _ *Tracing) { f.Export.File.MaxBackups = -1 },
-		"--flow-otlp:":            func(f *Flows, _ *Tracing) { f.Export.OTLP.Endpoint = "otel:65536" },
-		"--flow-otlp-insecure":    func(f *Flows, _ *Tracing) { f.Export.OTLP.Insecure = true },
-		"--flow-otlp-cert-secret": func(f *Flows, _ *Tracing) { f.Export.OTLP.CertSecret = "a\nb" },
-		"--flow-include":          func(f *Flows, _ *Tracing) { f.Export.Include[0].Verdicts[0] = "denied" },
-		"--trace-otlp":            func(_ *Flows, t *Tracing) { t.Endpoint = "https://user:hunter2@otel:4317" },
-		"--trace-otlp-ca-secret":  func(_ *Flows, t *Tracing) { t.Endpoint = "http://otel:4317" },
-		"--trace-sample-rate":     func(_ *Flows, t *Tracing) { t.SampleRate = new(5.0) },
+	for flag, change := range map[string]func(*settings.Flows[FlowOTLP], *Tracing){
+		"--flow-buffer":           func(f *settings.Flows[FlowOTLP], _ *Tracing) { f.Buffer = 5 },
+		"--flow-file:":            func(f *settings.Flows[FlowOTLP], _ *Tracing) { f.Export.File.Path = "/var/../flows.json" },
+		"--flow-file-format":      func(f *settings.Flows[FlowOTLP], _ *Tracing) { f.Export.File.Format = "hubble2" },
+		"--flow-file-backups":     func(f *settings.Flows[FlowOTLP], _ *Tracing) { f.Export.File.MaxBackups = -1 },
+		"--flow-otlp:":            func(f *settings.Flows[FlowOTLP], _ *Tracing) { f.Export.OTLP.Endpoint = "otel:65536" },
+		"--flow-otlp-insecure":    func(f *settings.Flows[FlowOTLP], _ *Tracing) { f.Export.OTLP.Insecure = true },
+		"--flow-otlp-cert-secret": func(f *settings.Flows[FlowOTLP], _ *Tracing) { f.Export.OTLP.CertSecret = "a\nb" },
+		"--flow-include":          func(f *settings.Flows[FlowOTLP], _ *Tracing) { f.Export.Include[0].Verdicts[0] = "denied" },
+		"--trace-otlp":            func(_ *settings.Flows[FlowOTLP], t *Tracing) { t.Endpoint = "https://user:hunter2@otel:4317" },
+		"--trace-otlp-ca-secret":  func(_ *settings.Flows[FlowOTLP], t *Tracing) { t.Endpoint = "http://otel:4317" },
+		"--trace-sample-rate":     func(_ *settings.Flows[FlowOTLP], t *Tracing) { t.SampleRate = new(5.0) },
 	} {
 		o := testOptions()
 		withExport(&o)

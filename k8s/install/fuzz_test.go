@@ -10,7 +10,7 @@ import (
 
 func FuzzHelmValues(f *testing.F) {
 	o := testOptions()
-	values, err := o.Values()
+	values, err := o.HelmValues()
 	if err != nil {
 		f.Fatal(err)
 	}
@@ -26,7 +26,7 @@ func FuzzHelmValues(f *testing.F) {
 		if err != nil || r.Options.Check() != nil {
 			return
 		}
-		values, err := r.Options.Values()
+		values, err := r.Options.HelmValues()
 		if err != nil {
 			return
 		} // YAML has no form for some control characters.

@@ -9,22 +9,31 @@ import (
 	"causeway/lb/gateway"
 )
 
+// Gateway configures Gateway API and Ingress.
+type Gateway struct {
+	// --gateway: serve Gateway API and Ingress; --gateway=false removes the gateway
+	// +default: false
+	// +resets: gateway
+	Enabled bool `json:"enabled,omitempty"`
+
+	// --gateway-addresses: how clients reach Gateways, `MODE` loadbalancer or nodes
+	// +default: "loadbalancer"
+	// +chart: "loadbalancer"
+	// +schema: OneOf("", "loadbalancer", "nodes")
+	Addresses gateway.AddressMode `json:"addresses,omitempty"`
+
+	// --ingress-mode: load balancer `MODE` of Ingresses: shared or dedicated
+	// +default: "shared"
+	// +chart: "shared"
+	// +schema: OneOf("", "shared", "dedicated")
+	IngressMode string `json:"ingressMode,omitempty"`
+}
+
 // Values of [Gateway.IngressMode].
 const (
 	IngressShared    = "shared"
 	IngressDedicated = "dedicated"
 )
-
-// Gateway configures Gateway API and Ingress. The zero value disables them.
-type Gateway struct {
-	Enabled bool `json:"enabled,omitempty"`
-	// Addresses is how clients reach a Gateway by default. Empty means
-	// [gateway.LoadBalancer].
-	Addresses gateway.AddressMode `json:"addresses,omitempty"`
-	// IngressMode is whether Ingresses share a load balancer by default. Empty
-	// means IngressShared.
-	IngressMode string `json:"ingressMode,omitempty"`
-}
 
 // hasRoutes reports whether the controller writes routes or addresses, which
 // outlive it until they are cleaned up.

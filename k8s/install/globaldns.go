@@ -17,6 +17,66 @@ import (
 	"causeway/lb/globaldns"
 )
 
+// GlobalDNS configures the authoritative DNS servers. Zones enables them.
+type GlobalDNS struct {
+	// --global-dns-zone: serve these DNS `ZONES`, such as global.example.com; empty disables global DNS
+	// +agent: globalDNS.zones
+	// +resets: globalDNS
+	// +schema: dnsZones
+	Zones []string `json:"zones,omitempty"`
+
+	// --global-dns-mode: how resolvers reach the DNS servers, as `MODE` loadbalancer or nodes
+	// +default: "loadbalancer"
+	// +schema: OneOf("", "loadbalancer", "nodes")
+	Mode string `json:"mode,omitempty"`
+
+	// --global-dns-port: the nodes' `PORT` behind the DNS load balancer (default ${ports.GlobalDNS})
+	Port uint16 `json:"port,omitempty"`
+
+	// --global-dns-annotation: annotation of the DNS Service, as `KEY=VALUE` (repeatable)
+	// +repeatable
+	Annotations map[string]string `json:"annotations,omitempty"`
+
+	// --global-dns-address: `IPS` for this cluster's NS record (default: the load balancer's, or three nodes')
+	// +agent: globalDNS.addresses
+	Addresses []string `json:"addresses,omitempty"`
+
+	// --global-dns-peers: `PEERS` that the NS records may name (default: those without an import scope)
+	// +agent: globalDNS.nameServerPeers
+	// +schema: ArrayOf(Matching(LabelPattern))
+	NameServerPeers []string `json:"nameServerPeers,omitempty"`
+
+	// --global-dns-ttl: TTL of DNS responses, a `DURATION` from 0s to 1h (default 10s)
+	// +agent: globalDNS.ttl
+	// +schema: Matching(`([0-9]+[hms])*`)
+	TTL string `json:"ttl,omitempty"`
+
+	// --global-dns-probe: avoid clusters whose public address does not accept connections
+	// +default: false
+	// +agent: globalDNS.probe
+	Probe bool `json:"probe,omitempty"`
+
+	// --global-dns-acme-domain: make _acme-challenge.NAME a CNAME for NAME in this `DOMAIN`
+	// +agent: globalDNS.acmeDomain
+	// +schema: optional(domainPattern)
+	ACMEDomain string `json:"acmeDomain,omitempty"`
+
+	// --global-dns-rate-limit: UDP `RESPONSES` per second and node to one network, or -1 for any (default 200)
+	// +agent: globalDNS.rateLimit
+	// +schema: between(-1, MaxDNSRate)
+	RateLimit int `json:"rateLimit,omitempty"`
+
+	// --global-dns-resolver: resolvers for the delegation check, each `IP[:PORT]` (default: the nodes')
+	// +agent: globalDNS.resolvers
+	// +schema: ArrayOf(Matching(`[0-9A-Fa-f:.\[\]]+`))
+	Resolvers []string `json:"resolvers,omitempty"`
+
+	// --global-dns-skip-check: do not check the zones' delegation
+	// +default: false
+	// +agent: globalDNS.skipDelegationCheck
+	SkipDelegationCheck bool `json:"skipDelegationCheck,omitempty"`
+}
+
 // Values of [GlobalDNS.Mode].
 const (
 	// GlobalDNSLoadBalancer exposes the servers through a LoadBalancer Service.
@@ -29,28 +89,6 @@ const (
 	// These limits are the agent's.
 	maxDNSZones, maxDNSZoneLength, maxDNSRate = installopt.MaxDNSZones, 180, installopt.MaxDNSRate
 )
-
-// GlobalDNS configures the authoritative DNS servers. Except for Mode, Port and
-// Annotations, its fields are those of globalDNS in the agent configuration.
-type GlobalDNS struct {
-	// Zones enables it.
-	Zones []string `json:"zones,omitempty"`
-	// Mode is how resolvers reach the servers. Empty means GlobalDNSLoadBalancer.
-	Mode string `json:"mode,omitempty"`
-	// Port is where the nodes serve the load balancer. 0 means 7953.
-	Port uint16 `json:"port,omitempty"`
-	// Annotations of the Service configure a cloud's load balancer.
-	Annotations map[string]string `json:"annotations,omitempty"`
-
-	Addresses           []string `json:"addresses,omitempty"`
-	NameServerPeers     []string `json:"nameServerPeers,omitempty"`
-	TTL                 string   `json:"ttl,omitempty"`
-	Probe               bool     `json:"probe,omitempty"`
-	ACMEDomain          string   `json:"acmeDomain,omitempty"`
-	RateLimit           int      `json:"rateLimit,omitempty"`
-	Resolvers           []string `json:"resolvers,omitempty"`
-	SkipDelegationCheck bool     `json:"skipDelegationCheck,omitempty"`
-}
 
 // IsZero keeps the disabled feature out of the stored options.
 func (g GlobalDNS) IsZero() bool { return len(g.Zones) == 0 }

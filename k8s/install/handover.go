@@ -37,10 +37,11 @@ func (c *Cluster) Stored(ctx context.Context, namespace string) (*Options, error
 		return nil, fmt.Errorf("the Helm release has no ConfigMap %s/%s with its options: "+
 			"run helm upgrade, which stores them", namespace, OptionsName)
 	}
-	o = &Options{previous: readPreviousInstall(stored)}
-	err = yaml.UnmarshalStrict(optionsText(stored), o) // Installed has parsed it.
+	if o, err = parseStored(stored, yaml.UnmarshalStrict); err != nil {
+		return nil, err
+	}
 	c.api.followGrowth(ctx, stored, o)
-	return o, err
+	return o, nil
 }
 
 // Handover configures [Cluster.HandOver].

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
-	"net"
 	"reflect"
 	"strconv"
 	"strings"
@@ -15,15 +14,8 @@ import (
 
 	"causeway/internal/installopt"
 	"causeway/internal/upgrade"
+	"causeway/k8s/settings"
 )
-
-// This file converts between Options and the chart's values. A value has the
-// JSON name of its option, unless it is converted here.
-
-// isRenamed reports whether an option's field and value differ only in their names.
-func isRenamed(o installopt.Option) bool {
-	return o.Field != "" && o.Field != installopt.NoField && o.Field != "apiServer"
-}
 
 // coerce undoes the guesses of YAML and "helm --set" about a value's type: digits
 // become numbers, on and off become booleans, and fractions stay strings.
@@ -119,42 +111,25 @@ func parseRelease(name, namespace, values string) (r release, err error) {
 	if err != nil {
 		return r, fmt.Errorf("the release's values: %w", err)
 	}
-	r.SkipChecks, r.SkipVirtual = t.get("setup.check") == false, t.get("setup.skipVirtualNodes") == true
+
+	// The chart's default is "", which asks for detection.
 	_, r.KeepRouting = t.get("routeByAddress").(bool)
 	if !r.KeepRouting {
 		t.take("routeByAddress")
 	}
 	for _, o := range installopt.All {
-		value := coerce(t.take(o.Value), valueType(o))
-		if isRenamed(o) {
-			delete(t, o.Field)
-			t.set(o.Field, value)
-		} else {
-			t.set(o.Value, value)
-		}
+		t.set(o.Value, coerce(t.take(o.Value), valueType(o)))
 	}
-	host, _ := t.get("apiServer.host").(string)
-	port, _ := t.get("apiServer.port").(string)
-	delete(t, "apiServer")
-	if host != "" {
-		if port == "" {
-			port = "443"
-		}
-		t.set("apiServer", net.JoinHostPort(host, port))
-	}
-	secrets, _ := t.take("imagePullSecrets").([]any)
-	if err := json.Unmarshal([]byte(jsonText(t)), &r.Options); err != nil {
+	if err := json.Unmarshal([]byte(jsonText(t)), &r.Values); err != nil {
 		return r, fmt.Errorf("the release's values: %w", err)
 	}
-	for _, secret := range secrets {
-		fields, _ := secret.(map[string]any)
-		if name, ok := fields["name"].(string); ok {
-			r.ImagePullSecrets = append(r.ImagePullSecrets, name)
-		}
-	}
+
+	r.SkipChecks = r.Setup.Check != nil && !*r.Setup.Check
+	r.SkipVirtual = r.Setup.SkipVirtualNodes
+	setDefault(&r.APIServer.Port, "443")
 	r.Release = name
 	r.Namespace = namespace
-	setDefault(&r.StoreToken, name)
+	setDefault(&r.Etcd.Token, name)
 	r.dropUnusedSettings()
 	return r, nil
 }
@@ -165,51 +140,37 @@ func (o *Options) dropUnusedSettings() {
 	for _, option := range installopt.All {
 		option.ResetDependents(o)
 	}
+	if o.APIServer.Host == "" {
+		o.APIServer = APIServer{}
+	}
 	if g := &o.GlobalDNS; !g.balanced() {
 		g.Port = 0
 		g.Annotations = nil
 	}
 	if m := &o.Masquerade; o.Mode == ModeChained {
-		*m = Masquerade{}
+		*m = settings.Masquerade{}
 	} else if m.Enabled != nil && !*m.Enabled {
 		m.Exclude = nil
 	}
 }
 
-// Values returns the values with which the Helm chart renders the same objects
-// as [Objects], in YAML. The namespace is not a value.
-func (o *Options) Values() ([]byte, error) {
-	t, err := parseTree([]byte(jsonText(o)))
+// HelmValues returns the values with which the Helm chart renders the same objects
+// as the CLI, in YAML.
+func (o *Options) HelmValues() ([]byte, error) {
+	t, err := treeOf(o.Values)
 	if err != nil {
 		return nil, err
 	}
-	for _, option := range []string{"namespace", "helmRelease", "apiServer", "imagePullSecrets"} {
-		delete(t, option)
-	}
-	for _, option := range installopt.All {
-		if isRenamed(option) {
-			t.set(option.Value, t.take(option.Field))
-		}
-	}
-	maps.DeleteFunc(t, func(_ string, value any) bool { return value == nil }) // Helm would delete the default.
+
+	// Helm would take null as a request to delete the default.
+	maps.DeleteFunc(t, func(_ string, value any) bool { return value == nil })
 	// The chart has other defaults for these.
 	t.set("nodeCredentials", o.NodeCredentials)
 	t.set("routeByAddress", o.RouteByAddress)
-	if host, port, err := net.SplitHostPort(o.APIServer); err == nil {
-		t.set("apiServer", map[string]any{"host": host, "port": port})
-	}
-	var secrets []any
-	for _, name := range o.ImagePullSecrets {
-		secrets = append(secrets, map[string]any{"name": name})
-		t.set("imagePullSecrets", secrets)
-	}
 	return yaml.Marshal(t)
 }
 
-// valueType returns the Go type from which a value's default and schema derive.
-func valueType(o installopt.Option) reflect.Type {
-	if field := o.In(new(Options)); field.IsValid() {
-		return field.Type()
-	}
-	return reflect.TypeOf(o.Chart)
-}
+func treeOf(value any) (valueTree, error) { return parseTree([]byte(jsonText(value))) }
+
+// valueType returns the Go type of an option's field.
+func valueType(o installopt.Option) reflect.Type { return o.In(new(Values)).Type() }

@@ -1,7 +1,6 @@
 package install
 
 import (
-	"reflect"
 	"strings"
 	"testing"
 
@@ -12,7 +11,7 @@ import (
 func withPodSettings(o *Options) {
 	o.ClustersetDNS.Enabled = true
 	o.NodeCredentials = true
-	o.ControllerReplicas, o.MTU, o.AgentUpdateStrategy = 3, 1400, ParseUpdateStrategy("2")
+	o.Controller.Replicas, o.MTU, o.Agent.UpdateStrategy = 3, 1400, ParseUpdateStrategy("2")
 	for name, w := range o.Workloads() {
 		w.PodLabels = map[string]string{"team": name, "tier": "1", labelComponent: "other"}
 		w.PodAnnotations = map[string]string{"example.com/note": `a: "b", {{c}}`, "causeway.io/config": "other"}
@@ -44,24 +43,6 @@ func checkJobOptions(t *testing.T, name string, o Options, objects map[string]an
 	}
 }
 
-// unsetOptions returns the dotted names of the fields that are zero in all values.
-func unsetOptions(prefix string, all []reflect.Value) (names []string) {
-	for i := range all[0].NumField() {
-		field := all[0].Type().Field(i)
-		var values []reflect.Value
-		set := false
-		for _, v := range all {
-			values, set = append(values, v.Field(i)), set || !v.Field(i).IsZero()
-		}
-		if field.Type.Kind() == reflect.Struct && field.Type.PkgPath() == all[0].Type().PkgPath() {
-			names = append(names, unsetOptions(prefix+field.Name+".", values)...)
-		} else if !set && field.IsExported() && field.Name != "Release" {
-			names = append(names, prefix+field.Name)
-		}
-	}
-	return names
-}
-
 // The chart has always accepted these, so the setup Job must too.
 func TestSetupJobAcceptsWhatHelmPasses(t *testing.T) {
 	for values, want := range map[string]string{
@@ -70,7 +51,7 @@ func TestSetupJobAcceptsWhatHelmPasses(t *testing.T) {
 		"apiServer: {host: '2001:db8::1', port: 443}":     `"apiServer":"[2001:db8::1]:443"`,
 		"etcd: {members: 1, nodes: [1000000], token: 12}": `"storeNodes":["1000000"],"storeToken":"12"`,
 		"etcd: {}":                              `"storeToken":"cw"`,
-		"metrics: {port: 0, labels: {tier: 1}}": `"metricsPort":0,"metrics":{"labels":{"tier":"1"}}`,
+		"metrics: {port: 0, labels: {tier: 1}}": `"metrics":{"labels":{"tier":"1"}},"metricsPort":0`,
 		`tracing: {sampleRate: "0.25"}`:         `"sampleRate":0.25`,
 		"agent: {resources: {limits: {cpu: 2}}, podLabels: {spot: true}}":                  `"spot":"true"`,
 		"{workloadIdentity: {ttl: 30m}, transit: {tcpOnly: true}}":                         "",
@@ -88,7 +69,7 @@ func TestSetupJobAcceptsWhatHelmPasses(t *testing.T) {
 		if err == nil {
 			err = r.Check()
 		}
-		if got := jsonText(r.Options); err != nil || !strings.Contains(got, want) {
+		if got := jsonText(decoded[any](t, storedOf(t, r.Options))); err != nil || !strings.Contains(got, want) {
 			t.Errorf("%s: error %v, or no %s in %s", values, err, want, got)
 		}
 		if strings.Contains(jsonText(objects), "hunter2") {

@@ -54,8 +54,8 @@ func (c *apiClient) installed(ctx context.Context, namespace string) (*Options, 
 	case err != nil:
 		return nil, fmt.Errorf("the API server %s: %w", c.Host, err)
 	}
-	o := &Options{previous: readPreviousInstall(configMap)}
-	if err := yaml.UnmarshalStrict(optionsText(configMap), o); err != nil {
+	o, err := parseStored(configMap, yaml.UnmarshalStrict)
+	if err != nil {
 		return nil, fmt.Errorf("ConfigMap %s/%s has no options that this version can read: %w",
 			namespace, OptionsName, err)
 	}
@@ -123,7 +123,7 @@ func (c *Cluster) Install(ctx context.Context, o Options, s Settings) error {
 			return err
 		}
 		types = append(types, crds...)
-	} else if o.TLSInspection {
+	} else if o.TLSInspection.Enabled {
 		crds, err := c.crds.grantDefinitionToApply(ctx, s.Report)
 		if err != nil {
 			return err

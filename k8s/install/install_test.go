@@ -22,12 +22,13 @@ import (
 	"causeway/internal/dev/testenv"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/naming"
+	"causeway/k8s/settings"
 )
 
 func testOptions() Options {
 	o := Options{
 		ClusterName: "east", PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.1.0.0/16")}, ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("10.96.0.0/16")},
-		APIServer: "192.0.2.1:6443", StoreToken: "0123456789abcdef",
+		APIServer: ParseAPIServer("192.0.2.1:6443"), Etcd: Etcd{Token: "0123456789abcdef"},
 	}
 	o.SetDefaults()
 	return o
@@ -95,8 +96,8 @@ func TestOnARealAPIServer(t *testing.T) {
 			t.Error(err)
 		}
 		if err := c.PlaceStore(ctx, &o); err != nil ||
-			!slices.Equal(o.StoreNodes, []string{"host1", "host2", "host3"}) {
-			t.Errorf("the store is on %v, %v", o.StoreNodes, err)
+			!slices.Equal(o.Etcd.Nodes, []string{"host1", "host2", "host3"}) {
+			t.Errorf("the store is on %v, %v", o.Etcd.Nodes, err)
 		}
 		if err := c.CheckCluster(ctx, o); err != nil {
 			t.Error(err)
@@ -154,7 +155,7 @@ func TestOnARealAPIServer(t *testing.T) {
 		}
 		chained := o
 		chained.Mode = ModeChained
-		chained.APIServer = ""
+		chained.APIServer = APIServer{}
 		check := func(address, want string) {
 			t.Helper()
 			pod.Status.Phase = corev1.PodRunning
@@ -244,7 +245,7 @@ func TestOnARealAPIServer(t *testing.T) {
 		}
 		other := o
 		other.ClusterName = "north"
-		other.StorageSize = "3Gi"
+		other.Etcd.StorageSize = "3Gi"
 		if _, err := install(other, Settings{}); err == nil || !strings.Contains(err.Error(), "--cluster-name") {
 			t.Errorf("another name: %v", err)
 		}
@@ -406,25 +407,25 @@ func TestOptionsSayWhatIsWrong(t *testing.T) {
 			o.Masquerade.Enabled = new(true)
 		},
 		"--masquerade=false": func(o *Options) {
-			o.Masquerade = Masquerade{
+			o.Masquerade = settings.Masquerade{
 				Enabled: new(false), Exclude: []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")},
 			}
 		},
-		"--api-server":         func(o *Options) { o.APIServer = "https://192.0.2.1:6443" },
-		"--etcd-members 2":     func(o *Options) { o.Members = 2 },
-		"--etcd-storage-size":  func(o *Options) { o.StorageSize = "much" },
-		"--etcd-storage-class": func(o *Options) { o.StorageClass = "Fast One" },
-		"the etcd token":       func(o *Options) { o.StoreToken = "$(x)" },
+		"--api-server":         func(o *Options) { o.APIServer = ParseAPIServer("https://192.0.2.1:6443") },
+		"--etcd-members 2":     func(o *Options) { o.Etcd.Members = 2 },
+		"--etcd-storage-size":  func(o *Options) { o.Etcd.StorageSize = "much" },
+		"--etcd-storage-class": func(o *Options) { o.Etcd.StorageClass = "Fast One" },
+		"the etcd token":       func(o *Options) { o.Etcd.Token = "$(x)" },
 		"overlap":              func(o *Options) { o.ServiceCIDRs = o.PodCIDRs },
-		"--etcd-nodes a,b":     func(o *Options) { o.StoreNodes = []string{"a", "b"} },
-		"--etcd-nodes a,b,a":   func(o *Options) { o.StoreNodes = []string{"a", "b", "a"} },
+		"--etcd-nodes a,b":     func(o *Options) { o.Etcd.Nodes = []string{"a", "b"} },
+		"--etcd-nodes a,b,a":   func(o *Options) { o.Etcd.Nodes = []string{"a", "b", "a"} },
 		"mutually exclusive": func(o *Options) {
-			o.StoreNodes = []string{"a", "b", "c"}
-			o.StorageClass = "fast"
+			o.Etcd.Nodes = []string{"a", "b", "c"}
+			o.Etcd.StorageClass = "fast"
 		},
-		"--cni-bin-dir":          func(o *Options) { o.CNIBinDir = "bin" },
-		"--cni-conf-dir":         func(o *Options) { o.CNIConfDir = "/etc/../x y" },
-		"--etcd-members 0: want": func(o *Options) { o.Members = 0 },
+		"--cni-bin-dir":          func(o *Options) { o.CNI.BinDir = "bin" },
+		"--cni-conf-dir":         func(o *Options) { o.CNI.ConfDir = "/etc/../x y" },
+		"--etcd-members 0: want": func(o *Options) { o.Etcd.Members = 0 },
 	} {
 		o := testOptions()
 		change(&o)

@@ -13,13 +13,27 @@ import (
 	"causeway/policy/inspection"
 )
 
-// InspectionCA selects the CA for TLS inspection. The zero value selects a
-// generated root, and is not stored.
+// TLSInspection lets the controller give nodes the Secrets and CAs that their pods' policies need.
+type TLSInspection struct {
+	// --tls-inspection: let network policies use Secrets and inspect TLS; --tls-inspection=false stops that
+	//   and deletes the root CA
+	// +default: false
+	// +stored: tlsInspection
+	// +resets: inspectionCA
+	Enabled bool `json:"enabled,omitempty"`
+}
+
+// InspectionCA selects the CA for TLS inspection. The zero value selects a generated root.
 type InspectionCA struct {
-	// Secret names a Secret in Causeway's namespace that holds the CA.
-	Secret string `json:"secret,omitempty"`
-	// Issuer is the URL of cert-manager's or Vault's CA, which signs an intermediate.
+	// --inspection-ca-issuer: `URL` of the CA that signs a short-lived CA for TLS inspection, as for
+	//   --workload-ca-issuer
 	Issuer string `json:"issuer,omitempty"`
+
+	// --inspection-ca-secret: `NAME` of a Secret in Causeway's namespace with the CA for TLS inspection
+	//   (default: a generated root)
+	// +doc: Secret in Causeway's namespace with the CA (tls.crt, tls.key, ca.crt). Default: a generated root
+	// +schema: optional(secretPattern)
+	Secret string `json:"secret,omitempty"`
 }
 
 func (o *Options) checkIssuers() error {
@@ -30,7 +44,7 @@ func (o *Options) checkIssuers() error {
 		return errors.New("--workload-ca-issuer requires --workload-identity")
 	case w.CAIssuer != "" && w.CASecret != "":
 		return errors.New(`--workload-ca-issuer and --workload-ca-secret exclude each other: set one to ""`)
-	case in != InspectionCA{} && !o.TLSInspection:
+	case in != InspectionCA{} && !o.TLSInspection.Enabled:
 		return errors.New("--inspection-ca-issuer and --inspection-ca-secret require --tls-inspection")
 	case in.Issuer != "" && in.Secret != "":
 		return errors.New(`--inspection-ca-issuer and --inspection-ca-secret exclude each other: set one to ""`)

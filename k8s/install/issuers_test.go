@@ -17,11 +17,11 @@ func TestIssuerOptionsAreValidated(t *testing.T) {
 		"option dir":                   func(o *Options) { o.WorkloadIdentity.CAIssuer += "?dir=/etc" },
 		"require --tls-inspection":     func(o *Options) { o.InspectionCA.Issuer = testVaultURL },
 		"--inspection-ca-issuer: want": func(o *Options) {
-			o.TLSInspection = true
+			o.TLSInspection.Enabled = true
 			o.InspectionCA.Issuer = "vault"
 		},
 		"uses that Secret itself": func(o *Options) {
-			o.TLSInspection = true
+			o.TLSInspection.Enabled = true
 			o.InspectionCA.Secret = AuthorityName
 		},
 	} {

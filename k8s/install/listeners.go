@@ -13,27 +13,93 @@ import (
 	"causeway/internal/ports"
 )
 
-// Ports is "ports" in the chart's values. Zero selects the default, and is not
-// stored. The VXLAN, metrics, Hubble and UI ports have options of their own.
+// Ports has the ports on the nodes. Zero selects the default, and is not stored.
 type Ports struct {
-	// WireGuard holds two UDP ports, between which key rotation alternates.
+	// --wireguard-ports: two UDP `PORTS` for WireGuard (default: ${ports.WireGuard},${ports.WireGuard2})
+	// +agent: encryption.ports
+	// +schema: twoPorts
 	WireGuard []uint16 `json:"wireguard,omitempty"`
-	Gossip    uint16   `json:"gossip,omitempty"`
-	// MeshGossip must be the same in all clusters of a mesh.
-	MeshGossip  uint16 `json:"meshGossip,omitempty"`
-	Peering     uint16 `json:"peering,omitempty"`
-	EtcdClient  uint16 `json:"etcdClient,omitempty"`
-	EtcdPeer    uint16 `json:"etcdPeer,omitempty"`
-	EtcdHealth  uint16 `json:"etcdHealth,omitempty"`
-	NodeAPI     uint16 `json:"nodeAPI,omitempty"`
-	Holder      uint16 `json:"holder,omitempty"`
+
+	// --gossip-port: `PORT` for gossip within the cluster
+	// +default: ports.Gossip
+	// +omitDefault
+	// +agent: gossip.port
+	Gossip uint16 `json:"gossip,omitempty"`
+
+	// --mesh-gossip-port: `PORT` for gossip between clusters, the same mesh-wide
+	// +default: ports.MeshGossip
+	// +omitDefault
+	// +agent: gossip.meshPort
+	MeshGossip uint16 `json:"meshGossip,omitempty"`
+
+	// --peering-port: `PORT` for the peering API
+	// +default: ports.Peering
+	// +omitDefault
+	// +agent: peering.port
+	Peering uint16 `json:"peering,omitempty"`
+
+	// --etcd-client-port: `PORT` for etcd's clients
+	// +default: ports.EtcdClient
+	// +omitDefault
+	EtcdClient uint16 `json:"etcdClient,omitempty"`
+
+	// --etcd-peer-port: `PORT` for etcd's members; it cannot be changed later
+	// +default: ports.EtcdPeer
+	// +omitDefault
+	// +agent: controlPorts.etcdPeer
+	// +fixed: etcd has stored its members' URLs
+	EtcdPeer uint16 `json:"etcdPeer,omitempty"`
+
+	// --etcd-health-port: `PORT` for etcd's probes, on loopback
+	// +default: ports.EtcdHealth
+	// +omitDefault
+	EtcdHealth uint16 `json:"etcdHealth,omitempty"`
+
+	// --node-api-port: `PORT` for the controller's node API
+	// +default: ports.NodeAPI
+	// +omitDefault
+	// +agent: controlPorts.nodeAPI
+	NodeAPI uint16 `json:"nodeAPI,omitempty"`
+
+	// --holder-port: `PORT` for the controller's peering service, within the cluster
+	// +default: ports.Holder
+	// +omitDefault
+	// +agent: controlPorts.holder
+	Holder uint16 `json:"holder,omitempty"`
+
+	// --workload-api-port: `PORT` for the SPIFFE Workload API
+	// +default: ports.WorkloadAPI
+	// +omitDefault
+	// +agent: workloadIdentity.port
+	// +after: workloadIdentity.csiDriver
 	WorkloadAPI uint16 `json:"workloadAPI,omitempty"`
-	// Transit is exposed to peers, TransitCluster serves the cluster's own nodes,
-	// and TransitForward is on loopback.
-	Transit        uint16 `json:"transit,omitempty"`
+
+	// --transit-port: `PORT` for transit links from peers
+	// +default: ports.Transit
+	// +omitDefault
+	// +agent: transit.port
+	// +after: transit.hub
+	Transit uint16 `json:"transit,omitempty"`
+
+	// --transit-cluster-port: `PORT` for transit within the cluster
+	// +default: ports.TransitCluster
+	// +omitDefault
+	// +agent: transit.clusterPort
+	// +after: ports.transit
 	TransitCluster uint16 `json:"transitCluster,omitempty"`
+
+	// --transit-forward-port: `PORT` for transit on loopback
+	// +default: ports.TransitForward
+	// +omitDefault
+	// +agent: transit.forwardPort
+	// +after: ports.transitCluster
 	TransitForward uint16 `json:"transitForward,omitempty"`
-	// Healthz answers load balancers' health checks in cni mode.
+
+	// --healthz-port: `PORT` for load balancers' health checks, in cni mode
+	// +default: ports.Healthz
+	// +omitDefault
+	// +agent: kubernetes.healthz
+	// +agentPrefix: :
 	Healthz uint16 `json:"healthz,omitempty"`
 }
 
@@ -82,8 +148,8 @@ type listener struct {
 func (o *Options) listeners() []listener {
 	chosen := o.Ports.WithDefaults()
 	metrics := uint16(ports.Metrics)
-	if o.MetricsPort != nil {
-		metrics = *o.MetricsPort
+	if o.Metrics.Port != nil {
+		metrics = *o.Metrics.Port
 	}
 	all := []listener{
 		{"--vxlan-port", int(cmp.Or(o.VXLANPort, ports.VXLAN)), true}, {"--metrics-port", int(metrics), false},

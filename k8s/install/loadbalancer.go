@@ -6,16 +6,6 @@ import (
 	"causeway/internal/installopt"
 )
 
-// LoadBalancer configures how Services are served to external clients.
-type LoadBalancer struct {
-	// Algorithm is the default for service.cilium.io/lb-algorithm. Empty means random.
-	Algorithm string `json:"algorithm,omitempty"`
-	// IgnoreExternalIPs leaves the Services' spec.externalIPs unserved.
-	IgnoreExternalIPs bool `json:"ignoreExternalIPs,omitempty"`
-	// L3Interfaces names the interfaces without a link-layer header that are served.
-	L3Interfaces []string `json:"l3Interfaces,omitempty"`
-}
-
 func (o *Options) checkLoadBalancer() error {
 	if o.LoadBalancer.IgnoreExternalIPs && o.Mode == ModeChained {
 		return fmt.Errorf("--ignore-external-ips is not supported with --mode %s, where the cluster's own load balancer "+

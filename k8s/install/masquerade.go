@@ -3,20 +3,7 @@ package install
 import (
 	"errors"
 	"fmt"
-	"net/netip"
 )
-
-// Masquerade configures SNAT of pod traffic to the node's IP in CNI mode. It
-// corresponds to "masquerade" in the agent configuration. The fields are in
-// alphabetical order, in which the Helm chart writes them.
-type Masquerade struct {
-	// BPF masquerades TCP in the datapath, which bypasses the nodes' firewalls.
-	BPF bool `json:"bpf,omitempty"`
-	// Enabled defaults to true if nil.
-	Enabled *bool `json:"enabled,omitempty"`
-	// Exclude lists destination CIDRs that have routes to pods and need no SNAT.
-	Exclude []netip.Prefix `json:"exclude,omitempty"`
-}
 
 func (o *Options) checkMasquerade() error {
 	m := o.Masquerade

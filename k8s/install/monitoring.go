@@ -16,14 +16,6 @@ import (
 //go:embed alerts.yaml
 var Rules string
 
-// Metrics selects objects for the Prometheus Operator.
-type Metrics struct {
-	PodMonitor bool `json:"podMonitor,omitempty"`
-	Rules      bool `json:"rules,omitempty"`
-	// Labels are added to both objects, for the selectors of a Prometheus.
-	Labels map[string]string `json:"labels,omitempty"`
-}
-
 // checkMonitoring rejects objects whose CRD the cluster does not have.
 func (pf preflight) checkMonitoring(ctx context.Context, o Options) error {
 	if o.Release != "" { // Helm rejects them itself, and a parent chart may add the CRDs after the hook.

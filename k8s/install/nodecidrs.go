@@ -14,31 +14,6 @@ import (
 	"causeway/k8s/nodecidrs"
 )
 
-// NodeCIDRs makes the controller give Nodes their pod CIDRs, from Options.PodCIDRs.
-type NodeCIDRs struct {
-	Allocate bool `json:"allocate,omitempty"`
-	// MaskSizeIPv4 and MaskSizeIPv6 are their prefix lengths; 0 means 24 and 64.
-	MaskSizeIPv4 int `json:"maskSizeIPv4,omitempty"`
-	MaskSizeIPv6 int `json:"maskSizeIPv6,omitempty"`
-}
-
-func (o *Options) nodePools() nodecidrs.Pools {
-	n := o.NodeCIDRs
-	return nodecidrs.Pools{CIDRs: o.PodCIDRs, MaskSizeIPv4: n.MaskSizeIPv4, MaskSizeIPv6: n.MaskSizeIPv6}
-}
-
-func validateNodeCIDRs(o *Options) error {
-	switch {
-	case o.NodeCIDRs == NodeCIDRs{}:
-		return nil
-	case !o.NodeCIDRs.Allocate:
-		return errors.New("--node-cidr-mask-size-ipv4 and --node-cidr-mask-size-ipv6 require --allocate-node-cidrs")
-	case o.Mode != ModeCNI:
-		return fmt.Errorf("--allocate-node-cidrs requires --mode %s: otherwise another plugin assigns the pods' IPs", ModeCNI)
-	}
-	return o.nodePools().Check()
-}
-
 func allocationNodes(objects []corev1.Node) (nodes []nodecidrs.Node) {
 	for i := range objects {
 		nodes = append(nodes, nodecidrs.NodeOf(&objects[i]))

@@ -148,7 +148,7 @@ func TestPlanNamesBothFlagsWithoutPodCIDRs(t *testing.T) {
 		o := testOptions()
 		o.Mode = ModeCNI
 		o.PodCIDRs = nil
-		o.APIServer = "192.0.2.1:6443"
+		o.APIServer = ParseAPIServer("192.0.2.1:6443")
 
 		_, err := c.Plan(t.Context(), nil, &o, Planning{})
 		if errors.Is(err, errNoPodCIDRs) != want {

@@ -10,7 +10,6 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/client-go/rest"
-	"sigs.k8s.io/yaml"
 )
 
 func testClusterNode(name, zone string, taints ...corev1.Taint) corev1.Node {
@@ -73,10 +72,7 @@ func TestCNIDirsOfDistributions(t *testing.T) {
 // of a cluster that has lost a node or its StorageClass.
 func TestStoreThatHasItsPlaces(t *testing.T) {
 	o := testOptions()
-	kept, err := yaml.Marshal(o)
-	if err != nil {
-		t.Fatal(err)
-	}
+	kept := storedOf(t, o)
 	for _, installed := range []bool{false, true} {
 		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			answer := map[string]any{
@@ -95,7 +91,7 @@ func TestStoreThatHasItsPlaces(t *testing.T) {
 				answer = map[string]any{"kind": "StorageClassList", "apiVersion": "storage.k8s.io/v1", "items": []any{}}
 			case installed && strings.HasSuffix(r.URL.Path, "/"+OptionsName):
 				answer = map[string]any{
-					"kind": "ConfigMap", "apiVersion": "v1", "data": map[string]string{optionsKey: string(kept)},
+					"kind": "ConfigMap", "apiVersion": "v1", "data": map[string]string{optionsKey: kept},
 				}
 			}
 			w.Header().Set("Content-Type", "application/json")

@@ -81,7 +81,7 @@ func setMembers(objects []runtime.Object, o Options) {
 	for _, object := range objects {
 		switch object := object.(type) {
 		case *appsv1.StatefulSet:
-			object.Spec.Replicas = new(int32(o.Members))
+			object.Spec.Replicas = new(int32(o.Etcd.Members))
 		case *corev1.ConfigMap:
 			if object.Name == etcdkeeper.SpecName && o.growsStore {
 				object.Data[etcdkeeper.SpecKey] = jsonText(o.storeSpec())

@@ -159,3 +159,12 @@ func TestAgentsRestartWhenTheirConfigurationChanges(t *testing.T) {
 		t.Error("the configuration has changed without the hash")
 	}
 }
+
+func storedOf(t *testing.T, o Options) string {
+	t.Helper()
+	object, err := o.optionsObject()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return object.Data[optionsKey]
+}

@@ -9,11 +9,14 @@ import (
 
 // JWT configures JWT-SVIDs, which are issued whenever workload identity is enabled.
 type JWT struct {
-	// Issuer is the URL in the iss claim. It also enables OIDC discovery.
+	// --jwt-issuer: `URL` in the iss claim of JWT-SVIDs, at which you publish OIDC discovery
 	Issuer string `json:"issuer,omitempty"`
-	// TTL is a token's lifetime. Empty means five minutes.
+
+	// --jwt-ttl: JWT-SVID lifetime, a `DURATION` from 10s to 1h (default 5m)
+	// +schema: duration
 	TTL string `json:"ttl,omitempty"`
-	// Port is where the controller serves OIDC discovery on its nodes. Default 7975.
+
+	// --oidc-port: TCP `PORT` of OIDC discovery, with --jwt-issuer (default ${ports.OIDC})
 	Port uint16 `json:"port,omitempty"`
 }
 

@@ -11,8 +11,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"net"
-	"net/netip"
 	"regexp"
 	"slices"
 	"strings"
@@ -28,6 +26,23 @@ import (
 	"causeway/lb"
 	"causeway/observe/api"
 )
+
+// Options configures an installation: the values, and what Helm keeps in its release.
+type Options struct {
+	Values
+
+	// Namespace holds all namespaced objects.
+	Namespace string
+	// Release names the Helm release that manages the installation, if one does.
+	Release string
+
+	// growsStore means that Etcd.Members is 1 only because the cluster was small. The controller
+	// then chooses the number.
+	growsStore bool
+	// rollsBack means that the objects are for the previous version.
+	rollsBack bool
+	previous  previousInstall
+}
 
 // Networking modes.
 const (
@@ -46,143 +61,6 @@ const (
 	DefaultCNIConfDir = "/etc/cni/net.d"
 )
 
-// Options configures an installation. It is stored in the ConfigMap
-// [OptionsName] for upgrades. Each field has a row in [installopt.All].
-type Options struct {
-	// ClusterName and ClusterID are as in the agent configuration. ID 0 selects a
-	// free ID automatically.
-	ClusterName string             `json:"clusterName"`
-	ClusterID   identity.ClusterID `json:"clusterID,omitempty"`
-	// ClusterLabels sets cluster.labels in the agent configuration.
-	ClusterLabels map[string]string `json:"clusterLabels,omitempty"`
-	// Namespace holds all namespaced objects.
-	Namespace string `json:"namespace"`
-	// Image is the container image for the agents and etcd.
-	Image string `json:"image"`
-	// Mode is ModeCNI or ModeChained.
-	Mode string `json:"mode"`
-	// RouteByAddress is for a CNI plugin that gives nodes no pod CIDR. It requires
-	// ModeChained, and makes PodCIDRs optional.
-	RouteByAddress bool `json:"routeByAddress,omitempty"`
-	// PodCIDRs and ServiceCIDRs each hold one CIDR, or one per IP family.
-	PodCIDRs     []netip.Prefix `json:"podCIDRs"`
-	ServiceCIDRs []netip.Prefix `json:"serviceCIDRs"`
-	// NodeCIDRs is for clusters in which Kubernetes gives Nodes no pod CIDR.
-	NodeCIDRs NodeCIDRs `json:"nodeCIDRs,omitzero"`
-	// APIServer is the "host:port" at which nodes reach the API server directly,
-	// since Services depend on the agents. Empty means the "kubernetes" Service,
-	// which then requires kube-proxy.
-	APIServer string `json:"apiServer,omitempty"`
-	// Encryption is the agents' encryption mode.
-	Encryption identity.Encryption `json:"encryption"`
-	// Routing sets routing in the agent configuration. Empty means tunnel.
-	Routing api.RoutingMode `json:"routing,omitempty"`
-	// BigTCP sets bigTCP in the agent configuration. Empty means off.
-	BigTCP api.BigTCPMode `json:"bigTCP,omitempty"`
-	// PolicyMode and PolicyAudit set policy in the agent configuration.
-	PolicyMode  string `json:"policyMode,omitempty"`
-	PolicyAudit bool   `json:"policyAudit,omitempty"`
-	// Acknowledge sets acknowledge in the agent configuration.
-	Acknowledge []string `json:"acknowledge,omitempty"`
-	// LogLevel of the agents: debug, info, warn or error.
-	LogLevel string `json:"logLevel,omitempty"`
-	// Aliases sets peering.aliases in the agent configuration. Empty selects the
-	// default.
-	Aliases []netip.Prefix `json:"aliases,omitempty"`
-	// ExclusivePodCIDRs sets cluster.exclusivePodCIDRs.
-	ExclusivePodCIDRs bool `json:"exclusivePodCIDRs,omitempty"`
-	// Standby sets cluster.standby.
-	Standby bool `json:"standby,omitempty"`
-	// AliasPodIPs sets peering.aliasPodIPs.
-	AliasPodIPs bool `json:"aliasPodIPs,omitempty"`
-	// ExternalBackendCIDRs sets cluster.externalBackendCIDRs.
-	ExternalBackendCIDRs []netip.Prefix `json:"externalBackendCIDRs,omitempty"`
-	// Masquerade sets masquerade in the agent configuration.
-	Masquerade Masquerade `json:"masquerade,omitzero"`
-	// MetricsPort is the port on which agents serve metrics at their node IPs. 0
-	// disables it, and nil means ports.Metrics.
-	MetricsPort *uint16 `json:"metricsPort,omitempty"`
-	// VXLANPort is the agents' UDP port for VXLAN; 0 means ports.VXLAN.
-	VXLANPort uint16 `json:"vxlanPort,omitempty"`
-	// MTU sets node.mtu in the agent configuration; 0 means that of the interface.
-	MTU uint16 `json:"mtu,omitempty"`
-	// Ports holds the other ports on nodes.
-	Ports Ports `json:"ports,omitzero"`
-	// Metrics selects objects for the Prometheus Operator.
-	Metrics Metrics `json:"metrics,omitzero"`
-	// ImagePullSecrets names Secrets in Namespace.
-	ImagePullSecrets []string `json:"imagePullSecrets,omitempty"`
-	// Agent, Etcd and Controller configure each component's pods.
-	Agent      Workload `json:"agent,omitzero"`
-	Etcd       Workload `json:"etcd,omitzero"`
-	Controller Workload `json:"controller,omitzero"`
-	// ControllerReplicas is the number of the controller's pods; 0 means
-	// installopt.DefaultReplicas.
-	ControllerReplicas int32 `json:"controllerReplicas,omitempty"`
-	// AgentUpdateStrategy controls how an upgrade replaces agents.
-	AgentUpdateStrategy UpdateStrategy `json:"agentUpdateStrategy,omitzero"`
-	// Gateway configures Gateway API and Ingress.
-	Gateway Gateway `json:"gateway,omitzero"`
-	// AddressPool holds the addresses for LoadBalancer Services, each entry a
-	// CIDR or FIRST-LAST.
-	AddressPool []string `json:"addressPool,omitempty"`
-	// LoadBalancer sets loadBalancer in the agent configuration.
-	LoadBalancer LoadBalancer `json:"loadBalancer,omitzero"`
-	// Limits holds the sizes of BPF maps and the quota for peers.
-	Limits Limits `json:"limits,omitzero"`
-	// Flows configures flow records, their metrics and their export.
-	Flows Flows `json:"flows,omitzero"`
-	// Hubble configures the listeners of Hubble's API.
-	Hubble Hubble `json:"hubble,omitzero"`
-	// UI configures the shared web UI.
-	UI UI `json:"ui,omitzero"`
-	// AccessLog makes agents write each of the proxies' requests to standard output.
-	AccessLog bool `json:"accessLog,omitempty"`
-	// Tracing configures the proxies' spans.
-	Tracing Tracing `json:"tracing,omitzero"`
-	// WorkloadIdentity configures SVIDs for pods.
-	WorkloadIdentity WorkloadIdentity `json:"workloadIdentity,omitzero"`
-	// TLSInspection lets the controller give nodes the Secrets and CAs that their
-	// pods' policies need.
-	TLSInspection bool `json:"tlsInspection,omitempty"`
-	// InspectionCA selects the CA for TLS inspection.
-	InspectionCA InspectionCA `json:"inspectionCA,omitzero"`
-	// ClustersetDNS configures the DNS server for clusterset.local.
-	ClustersetDNS ClustersetDNS `json:"clustersetDNS,omitzero"`
-	// GlobalDNS configures the DNS servers for names that several clusters serve.
-	GlobalDNS GlobalDNS `json:"globalDNS,omitzero"`
-	// Transit exposes one port for peers that cannot reach the nodes.
-	Transit Transit `json:"transit,omitzero"`
-	// NodeCredentials gives each node its own etcd user, and keeps the CA key from
-	// agents.
-	NodeCredentials bool `json:"nodeCredentials,omitempty"`
-	// Members is the number of etcd members: 1, 3 or 5.
-	Members int `json:"members"`
-	// StorageClass and StorageSize of each member's volume. An empty class is the
-	// cluster's default.
-	StorageClass string `json:"storageClass,omitempty"`
-	StorageSize  string `json:"storageSize"`
-	// StoreNodes lists the nodes that members prefer, one each, by their
-	// kubernetes.io/hostname label. The data is then on the nodes' disks.
-	StoreNodes []string `json:"storeNodes,omitempty"`
-	// CNIBinDir and CNIConfDir are the container runtime's CNI plugin and
-	// configuration directories. Empty selects the usual paths.
-	CNIBinDir  string `json:"cniBinDir,omitempty"`
-	CNIConfDir string `json:"cniConfDir,omitempty"`
-	// StoreToken is the etcd cluster token, unique to this installation. The
-	// first install generates it.
-	StoreToken string `json:"storeToken"`
-	// Release names the Helm release that manages the installation, if one does.
-	Release string `json:"helmRelease,omitempty"`
-
-	// growsStore means that Members is 1 only because the cluster was small. The controller
-	// then chooses the number.
-	growsStore bool
-	// rollsBack means that the objects are for the previous version.
-	rollsBack bool
-	previous  previousInstall
-}
-
 // SetDefaults applies defaults to unset options.
 func (o *Options) SetDefaults() {
 	setDefault(&o.Namespace, DefaultNamespace)
@@ -198,8 +76,8 @@ func (o *Options) SetDefaults() {
 	if o.Routing == api.RoutingTunnel {
 		o.Routing = ""
 	}
-	setDefault(&o.Members, installopt.DefaultMembers)
-	setDefault(&o.StorageSize, installopt.DefaultStorage)
+	setDefault(&o.Etcd.Members, installopt.DefaultMembers)
+	setDefault(&o.Etcd.StorageSize, installopt.DefaultStorage)
 }
 
 func setDefault[T comparable](field *T, value T) {
@@ -333,41 +211,40 @@ func (o *Options) Check() error {
 	if err := o.checkWorkloads(); err != nil {
 		return err
 	}
-	if o.APIServer != "" {
-		if host, port, err := net.SplitHostPort(o.APIServer); err != nil || host == "" || port == "" ||
-			strings.ContainsAny(o.APIServer, " \"'/\\") {
+	if a := o.APIServer; a != (APIServer{}) {
+		if a.Host == "" || a.Port == "" || strings.ContainsAny(a.String(), " \"'/\\") {
 			return fmt.Errorf("--api-server %q: want host:port, as nodes reach it", o.APIServer)
 		}
 	}
-	if o.Members != 1 && o.Members != 3 && o.Members != 5 {
+	if o.Etcd.Members != 1 && o.Etcd.Members != 3 && o.Etcd.Members != 5 {
 		return fmt.Errorf(
 			"--etcd-members %d: want 3, which tolerates one failure, 5, or 1 for a cluster of one or two nodes",
-			o.Members)
+			o.Etcd.Members)
 	}
-	if q, err := resource.ParseQuantity(o.StorageSize); err != nil || q.Sign() <= 0 {
-		return fmt.Errorf("--etcd-storage-size %q is not a size, such as %s", o.StorageSize, installopt.DefaultStorage)
+	if q, err := resource.ParseQuantity(o.Etcd.StorageSize); err != nil || q.Sign() <= 0 {
+		return fmt.Errorf("--etcd-storage-size %q is not a size, such as %s", o.Etcd.StorageSize, installopt.DefaultStorage)
 	}
-	if o.StorageClass != "" {
-		if err := validate.Name("--etcd-storage-class", strings.ReplaceAll(o.StorageClass, ".", "-")); err != nil {
+	if o.Etcd.StorageClass != "" {
+		if err := validate.Name("--etcd-storage-class", strings.ReplaceAll(o.Etcd.StorageClass, ".", "-")); err != nil {
 			return err
 		}
 	}
-	if n := len(o.StoreNodes); n != 0 &&
-		(n != o.Members || n != len(slices.Compact(slices.Sorted(slices.Values(o.StoreNodes))))) {
+	if n := len(o.Etcd.Nodes); n != 0 &&
+		(n != o.Etcd.Members || n != len(slices.Compact(slices.Sorted(slices.Values(o.Etcd.Nodes))))) {
 		return fmt.Errorf("--etcd-nodes %s: the %d etcd members need one node each: list as many as --etcd-members",
-			strings.Join(o.StoreNodes, ","), o.Members)
+			strings.Join(o.Etcd.Nodes, ","), o.Etcd.Members)
 	}
-	if len(o.StoreNodes) > 0 && o.StorageClass != "" {
+	if len(o.Etcd.Nodes) > 0 && o.Etcd.StorageClass != "" {
 		return errors.New("--etcd-nodes and --etcd-storage-class are mutually exclusive: " +
 			"the data is either on the nodes' disks or in volumes of a class")
 	}
-	for _, d := range [][2]string{{"--cni-bin-dir", o.CNIBinDir}, {"--cni-conf-dir", o.CNIConfDir}} {
+	for _, d := range [][2]string{{"--cni-bin-dir", o.CNI.BinDir}, {"--cni-conf-dir", o.CNI.ConfDir}} {
 		if d[1] != "" && !matches(installopt.DirPattern, d[1]) {
 			return fmt.Errorf("%s %q: want the path of a directory on nodes, such as %s", d[0], d[1], DefaultCNIBinDir)
 		}
 	}
-	if !matches(tokenPattern, o.StoreToken) && o.Release == "" { // The chart's schema has its own rule.
-		return fmt.Errorf("the etcd token %q is not up to 64 letters, digits and hyphens", o.StoreToken)
+	if !matches(tokenPattern, o.Etcd.Token) && o.Release == "" { // The chart's schema has its own rule.
+		return fmt.Errorf("the etcd token %q is not up to 64 letters, digits and hyphens", o.Etcd.Token)
 	}
 	return nil
 }
@@ -378,22 +255,27 @@ func (o *Options) CheckChange(wanted *Options) error {
 	before := *o
 	after := *wanted
 	before.Ports, after.Ports = o.Ports.WithDefaults(), wanted.Ports.WithDefaults()
-	namespace := installopt.Option{Flag: "namespace", Field: "namespace", Fixed: "it contains the etcd volumes"}
-	for _, f := range append([]installopt.Option{namespace}, installopt.All...) {
+	if o.Namespace != wanted.Namespace {
+		return errFixed("namespace", o.Namespace, wanted.Namespace, "it contains the etcd volumes")
+	}
+	for _, f := range installopt.All {
 		if has, wants := fmt.Sprint(f.In(&before)), fmt.Sprint(f.In(&after)); f.Fixed != "" && has != wants {
-			return fmt.Errorf("--%s: cannot change the installed value %q to %q: %s; "+
-				"uninstall with --purge first, which disconnects all other clusters",
-				f.Flag, has, wants, f.Fixed)
+			return errFixed(f.Flag, has, wants, f.Fixed)
 		}
 	}
-	if size, err := resource.ParseQuantity(wanted.StorageSize); err == nil && isLarger(o.StorageSize, size) {
+	if size, err := resource.ParseQuantity(wanted.Etcd.StorageSize); err == nil && isLarger(o.Etcd.StorageSize, size) {
 		return fmt.Errorf("--etcd-storage-size: cannot change the installed value %q to %q: volumes cannot shrink",
-			o.StorageSize, wanted.StorageSize)
+			o.Etcd.StorageSize, wanted.Etcd.StorageSize)
 	}
 	return nil
 }
 
 // hasNodeAPI reports whether a feature needs agents to call the controller.
 func (o *Options) hasNodeAPI() bool {
-	return o.NodeCredentials || o.WorkloadIdentity.Enabled || o.TLSInspection
+	return o.NodeCredentials || o.WorkloadIdentity.Enabled || o.TLSInspection.Enabled
+}
+
+func errFixed(flag, has, wants, why string) error {
+	return fmt.Errorf("--%s: cannot change the installed value %q to %q: %s; "+
+		"uninstall with --purge first, which disconnects all other clusters", flag, has, wants, why)
 }

@@ -17,11 +17,11 @@ func (a *ciliumAgents) policyMode() policy.Mode {
 
 // policyMode returns the mode that agents use alongside a Cilium, which may be nil.
 func (o *Options) policyMode(beside *ciliumAgents) policy.Mode {
-	m := policy.Mode{Enforcement: policy.Enforcement(o.PolicyMode)}
-	if beside != nil && o.PolicyMode == "" {
+	m := policy.Mode{Enforcement: o.Policy.Mode}
+	if beside != nil && o.Policy.Mode == "" {
 		m = beside.policyMode()
 	}
-	m.Audit = m.Audit || o.PolicyAudit
+	m.Audit = m.Audit || o.Policy.Audit
 	m.BetweenClusters = beside != nil
 	return m
 }
@@ -37,14 +37,14 @@ func (det detector) describePolicyMode(ctx context.Context, o Options, f *Findin
 	warn := func(format string, args ...any) { f.Warnings = append(f.Warnings, fmt.Sprintf(format, args...)) }
 	m := o.policyMode(beside)
 	switch {
-	case beside != nil && beside.config == nil && o.PolicyMode == "":
+	case beside != nil && beside.config == nil && o.Policy.Mode == "":
 		warn("the ConfigMap %s/%s is missing or unreadable. If agents cannot read it either, they deny the traffic "+
 			"between clusters that no policy allows: set --policy-mode to Cilium's mode", beside.Namespace, cilium.ConfigName)
 	case m.Problem != "":
 		warn("policy mode %s (%s)", m.Describe(), m.Problem)
 	case !m.IsDefault():
 		warn("policy mode %s", m.Describe())
-	case beside != nil && o.PolicyMode == "":
+	case beside != nil && o.Policy.Mode == "":
 		f.detect("policy mode %s", m.Describe())
 	}
 	if m.Closed() && (beside == nil || o.UI.Enabled || o.ClustersetDNS.Enabled) {
@@ -61,7 +61,7 @@ func (det detector) describePolicyMode(ctx context.Context, o Options, f *Findin
 	overrides, err := det.api.ListOptional(ctx, "cilium.io/v2", "CiliumNodeConfig", 0)
 	for _, c := range overrides {
 		set, _, _ := unstructured.NestedStringMap(c.Object, "spec", "defaults")
-		if o.PolicyMode == "" && set[cilium.PolicyKey]+set[cilium.AuditKey] != "" {
+		if o.Policy.Mode == "" && set[cilium.PolicyKey]+set[cilium.AuditKey] != "" {
 			warn("CiliumNodeConfig %s/%s sets the policy mode of some nodes, which Causeway does not follow: "+
 				"set --policy-mode to the strictest one", c.GetNamespace(), c.GetName())
 		}

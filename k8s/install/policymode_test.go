@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"causeway/k8s/settings"
 	"causeway/policy"
 )
 
@@ -25,7 +26,7 @@ func TestPolicyModeIsReported(t *testing.T) {
 		}},
 	} {
 		det := ciliumCluster(t, "cilium", "v1.20.2", c.config, c.more).detector
-		o := Options{Mode: ModeChained, PolicyMode: c.option}
+		o := Options{Mode: ModeChained, Policy: settings.Policy{Mode: policy.Enforcement(c.option)}}
 		var f Findings
 		err := det.describePolicyMode(t.Context(), o, &f)
 		if err != nil || !strings.Contains(fmt.Sprint(f.Warnings), c.warning) || (c.warning == "" && f.Warnings != nil) {
@@ -48,7 +49,7 @@ func TestPolicyModeInTheChart(t *testing.T) {
 		t.Errorf("the agents get %s, error: %v", config, err)
 	}
 	o := testOptions()
-	o.PolicyMode = "strict"
+	o.Policy.Mode = "strict"
 	if _, err := renderWith(t, testOptions(), "policy: {mode: strict}"); err == nil || o.Check() == nil {
 		t.Errorf("an unknown mode: Helm returns %v, and the CLI %v", err, o.Check())
 	}

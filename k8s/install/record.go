@@ -3,15 +3,12 @@ package install
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"net/netip"
 
-	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"sigs.k8s.io/yaml"
 
 	"causeway/identity"
-	"causeway/internal/upgrade"
 	"causeway/k8s/install/internal/kube"
 )
 
@@ -83,26 +80,6 @@ func (d *detected) adopt(given release, o Options, ports bool) {
 	if ports && len(given.Ports.WireGuard) == 0 {
 		setDefaultList(&d.Encryption.Ports, o.Ports.WireGuard)
 	}
-}
-
-// optionsObject returns the ConfigMap OptionsName.
-func (o *Options) optionsObject() (*corev1.ConfigMap, error) {
-	stored, err := yaml.Marshal(o)
-	if err != nil {
-		return nil, fmt.Errorf("install: options: %w", err)
-	}
-
-	data := map[string]string{optionsKey: string(stored)}
-	if o.growsStore {
-		data[growsKey] = "true"
-	}
-	o.storePrevious(data)
-	return &corev1.ConfigMap{ObjectMeta: objectMeta(o.Namespace, OptionsName, ""), Data: data}, nil
-}
-
-// optionsText returns the options in the ConfigMap OptionsName, in today's format.
-func optionsText(stored *corev1.ConfigMap) []byte {
-	return upgrade.InstallOptions([]byte(stored.Data[optionsKey]))
 }
 
 // record stores a release's options and detected settings.

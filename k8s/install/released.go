@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"net"
 	"slices"
 	"strings"
 
@@ -75,9 +74,8 @@ func (c *apiClient) storedOptions(
 			return nil, d, err
 		}
 	}
-	has = &Options{previous: readPreviousInstall(stored)}
 	// Unknown fields are ignored, so that a rollback can read a later release's.
-	if err := yaml.Unmarshal(optionsText(stored), has); err != nil {
+	if has, err = parseStored(stored, yaml.Unmarshal); err != nil {
 		return nil, d, fmt.Errorf("ConfigMap %s/%s: %s: %w", stored.Namespace, stored.Name, optionsKey, err)
 	}
 	if err := yaml.Unmarshal([]byte(stored.Data[detectedKey]), &d); err != nil {
@@ -119,20 +117,20 @@ func templateOf(revision appsv1.ControllerRevision) (corev1.PodTemplateSpec, err
 // readStore sets the options that etcd's StatefulSet and volumes reveal, except those
 // that only affect the pods.
 func (c *apiClient) readStore(ctx context.Context, has *Options, store *appsv1.StatefulSet) error {
-	has.StoreToken = podnetwork.PodSetting(&store.Spec.Template.Spec, "--initial-cluster-token")
+	has.Etcd.Token = podnetwork.PodSetting(&store.Spec.Template.Spec, "--initial-cluster-token")
 	for _, claim := range store.Spec.VolumeClaimTemplates {
-		has.StorageClass = ""
+		has.Etcd.StorageClass = ""
 		if claim.Spec.StorageClassName != nil {
-			has.StorageClass = *claim.Spec.StorageClassName
+			has.Etcd.StorageClass = *claim.Spec.StorageClassName
 		}
-		has.StorageSize = claim.Spec.Resources.Requests.Storage().String()
+		has.Etcd.StorageSize = claim.Spec.Resources.Requests.Storage().String()
 	}
 	objects, err := c.keeper(store.Namespace).Survey(ctx)
 	if err != nil {
 		return err
 	}
 	if existing := objects.Existing(); existing != nil {
-		has.Members = existing.Members
+		has.Etcd.Members = existing.Members
 	}
 	return nil
 }
@@ -147,7 +145,7 @@ func sameSize(a, b string) bool {
 func (o *Options) readStorePods(template *corev1.PodTemplateSpec) {
 	pod := &template.Spec
 	etcd := pod.Containers[0]
-	o.StoreToken = podnetwork.PodSetting(pod, "--initial-cluster-token")
+	o.Etcd.Token = podnetwork.PodSetting(pod, "--initial-cluster-token")
 	o.Image = etcd.Image
 	o.NodeCredentials = slices.Contains(etcd.Args, NodeCredentialsFlag)
 	for flag, port := range map[string]*uint16{
@@ -166,10 +164,10 @@ func (o *Options) readStorePods(template *corev1.PodTemplateSpec) {
 	o.Etcd.PodLabels = template.Labels
 	o.Etcd.PodAnnotations = maps.Clone(template.Annotations)
 	delete(o.Etcd.PodAnnotations, restartedAt)
-	o.APIServer = ""
+	o.APIServer = APIServer{}
 	o.ImagePullSecrets = nil
 	if host := podnetwork.PodSetting(pod, "KUBERNETES_SERVICE_HOST"); host != "" {
-		o.APIServer = net.JoinHostPort(host, podnetwork.PodSetting(pod, "KUBERNETES_SERVICE_PORT"))
+		o.APIServer = APIServer{Host: host, Port: podnetwork.PodSetting(pod, "KUBERNETES_SERVICE_PORT")}
 	}
 	for _, secret := range pod.ImagePullSecrets {
 		o.ImagePullSecrets = append(o.ImagePullSecrets, secret.Name)

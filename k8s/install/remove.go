@@ -136,7 +136,7 @@ func (r *removal) cleanNodes(ctx context.Context) error {
 	unneeded := func(e kube.Entry) bool { return e.GetKind() != "ResourceQuota" }
 
 	// They also delete etcd's data, which a running member would write again.
-	if r.purge && len(r.o.StoreNodes) > 0 {
+	if r.purge && len(r.o.Etcd.Nodes) > 0 {
 		if err := r.delete(ctx, unneeded); err != nil {
 			return err
 		}

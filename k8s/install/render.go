@@ -145,7 +145,7 @@ func valuesWithDefaults(o Options) (map[string]any, error) {
 	if err != nil {
 		return nil, err
 	}
-	given, err := o.Values()
+	given, err := o.HelmValues()
 	if err != nil {
 		return nil, err
 	}

@@ -7,6 +7,7 @@ import (
 
 	"causeway/internal/installopt"
 	"causeway/internal/version"
+	"causeway/k8s/settings"
 )
 
 // markNew makes an option one that the previous version lacks, until the test ends.
@@ -40,7 +41,7 @@ func TestNewOptionPreventsARollbackOnlyIfSet(t *testing.T) {
 }
 
 func TestReleasedOptionsAllowARollback(t *testing.T) {
-	o := Options{Routing: "hybrid", LoadBalancer: LoadBalancer{Algorithm: "maglev", IgnoreExternalIPs: true}}
+	o := Options{Routing: "hybrid", LoadBalancer: settings.LoadBalancer{Algorithm: "maglev", IgnoreExternalIPs: true}}
 	o.SetDefaults()
 	if lost := o.rollbackLosses(); len(lost) > 0 {
 		t.Errorf("a rollback loses %+v", lost)

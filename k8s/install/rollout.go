@@ -28,8 +28,8 @@ func (pf preflight) checkStoreRollout(ctx context.Context, has, o Options) error
 	if err != nil {
 		return err
 	}
-	if !changes && has.Members == o.Members && has.StorageSize == o.StorageSize &&
-		slices.Equal(has.StoreNodes, o.StoreNodes) {
+	if !changes && has.Etcd.Members == o.Etcd.Members && has.Etcd.StorageSize == o.Etcd.StorageSize &&
+		slices.Equal(has.Etcd.Nodes, o.Etcd.Nodes) {
 		return nil
 	}
 	pods, err := kube.List[corev1.Pod](ctx, pf.api, o.Namespace, metav1.ListOptions{
@@ -48,7 +48,7 @@ func (pf preflight) checkStoreRollout(ctx context.Context, has, o Options) error
 			return err
 		}
 		if template, found := templates[current]; found {
-			has.Etcd = o.Etcd // Equal resources then keep their notation.
+			has.Etcd.Workload = o.Etcd.Workload // Equal resources then keep their notation.
 			has.readStorePods(&template)
 		}
 	}

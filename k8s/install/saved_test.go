@@ -121,7 +121,7 @@ func TestValuesOfEveryReleaseOpenWhole(t *testing.T) {
 			t.Error(err)
 		}
 
-		values, err := r.Values()
+		values, err := r.HelmValues()
 		if err != nil {
 			t.Fatal(err)
 		}

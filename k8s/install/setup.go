@@ -49,8 +49,8 @@ func (c *Cluster) checkRelease(ctx context.Context, p Preparation, report func(S
 		d.adopt(given, *has, has.Release == "") // The CLI may have chosen its ports.
 		d.fill(&r)
 		setDefault(&has.ClusterID, d.LastID)
-		if sameSize(has.StorageSize, r.StorageSize) { // The API server rewrites 1024Mi as 1Gi.
-			has.StorageSize = r.StorageSize
+		if sameSize(has.Etcd.StorageSize, r.Etcd.StorageSize) { // The API server rewrites 1024Mi as 1Gi.
+			has.Etcd.StorageSize = r.Etcd.StorageSize
 		}
 	}
 	o := &r.Options

@@ -3,6 +3,8 @@ package install
 import (
 	"strings"
 	"testing"
+
+	"causeway/k8s/settings"
 )
 
 // clusterWithDenial has a CiliumNetworkPolicy for the pod shop/cart, and some probes.
@@ -83,7 +85,7 @@ func TestDeniedProbes(t *testing.T) {
 		lines, err := cluster.deniedProbes(t.Context(), Options{})
 		wantOneLine(t, rule, lines, err, want)
 
-		lines, err = cluster.deniedProbes(t.Context(), Options{PolicyAudit: true})
+		lines, err = cluster.deniedProbes(t.Context(), Options{Policy: settings.Policy{Audit: true}})
 		wantOneLine(t, rule+" in audit mode", lines, err, "")
 	}
 }

@@ -44,21 +44,21 @@ func (pf preflight) checkStoreChange(ctx context.Context, has, o Options) error 
 func (pf preflight) checkNewMembers(ctx context.Context, has, o Options) error {
 	var added []string
 	if o.Release == "" { // A rollback of a release may name nodes that are gone.
-		added = slices.DeleteFunc(slices.Clone(o.StoreNodes), func(n string) bool {
-			return slices.Contains(has.StoreNodes, n)
+		added = slices.DeleteFunc(slices.Clone(o.Etcd.Nodes), func(n string) bool {
+			return slices.Contains(has.Etcd.Nodes, n)
 		})
 	}
-	if len(added) == 0 && o.Members <= has.Members {
+	if len(added) == 0 && o.Etcd.Members <= has.Etcd.Members {
 		return nil
 	}
 	nodes, err := kube.List[corev1.Node](ctx, pf.api, "", metav1.ListOptions{})
 	if err != nil {
 		return fmt.Errorf("the API server %s: list Nodes: %w", pf.api.Host, err)
 	}
-	if fit := len(chooseNodes(o.storeCandidates(nodes), o.Members)); o.Members > has.Members && fit < o.Members {
-		return tooFewNodes(fit, len(nodes), o.Members)
+	if fit := len(chooseNodes(o.storeCandidates(nodes), o.Etcd.Members)); o.Etcd.Members > has.Etcd.Members && fit < o.Etcd.Members {
+		return tooFewNodes(fit, len(nodes), o.Etcd.Members)
 	}
-	return checkStoreNodes(nodes, Options{StoreNodes: added})
+	return checkStoreNodes(nodes, Options{Etcd: Etcd{Nodes: added}})
 }
 
 // checkQuorum rejects a restart of the members while one is needed for quorum, because
@@ -85,14 +85,14 @@ func checkQuorum(has, o Options, voters map[string]*corev1.Pod) error {
 	left := len(voters) - len(unavailable)
 	majority := len(voters)/2 + 1
 	switch {
-	case !restarts || left != majority || has.Members == 1:
+	case !restarts || left != majority || has.Etcd.Members == 1:
 	case len(unavailable) > 0:
 		return fmt.Errorf("etcd would lose quorum while its members are replaced, "+
 			"because it is running without %s: restore that member, or wait until the controller has replaced it; "+
 			"--check=false proceeds anyway", strings.Join(unavailable, " and "))
 	case left == 2:
 		return fmt.Errorf("etcd would lose quorum while its members are replaced, because only 2 of %d have joined: "+
-			"wait for the others, as clustermesh status shows; --check=false proceeds anyway", has.Members)
+			"wait for the others, as clustermesh status shows; --check=false proceeds anyway", has.Etcd.Members)
 	}
 	return nil
 }
@@ -115,7 +115,7 @@ func (c *apiClient) awaitMembers(ctx context.Context, o Options, report func(Ste
 		}
 		if stored != nil {
 			r := stored.Report
-			if (r.Want == o.Members || o.growsStore) && slices.Equal(r.Listed, o.StoreNodes) && !r.Busy {
+			if (r.Want == o.Etcd.Members || o.growsStore) && slices.Equal(r.Listed, o.Etcd.Nodes) && !r.Busy {
 				if last != "" {
 					report(Step{Object: object, Did: Ready})
 				}

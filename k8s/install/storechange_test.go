@@ -34,7 +34,7 @@ func TestStoreKeepsItsMajority(t *testing.T) {
 		o := testOptions()
 		has.Image = "v1"
 		o.Image = tc.image
-		o.Members = tc.wanted
+		o.Etcd.Members = tc.wanted
 		voters := map[string]*corev1.Pod{}
 		for i, image := range strings.Fields(tc.members) {
 			pod := &corev1.Pod{Spec: corev1.PodSpec{Containers: []corev1.Container{{Image: image}}}}
@@ -52,9 +52,9 @@ func TestStoreKeepsItsMajority(t *testing.T) {
 func TestMembersDoNotRestartWhenEtcdGrows(t *testing.T) {
 	one := testOptions()
 	three := testOptions()
-	one.Members = 1
-	one.StoreNodes = []string{"a"}
-	three.StoreNodes = []string{"b", "c", "d"}
+	one.Etcd.Members = 1
+	one.Etcd.Nodes = []string{"a"}
+	three.Etcd.Nodes = []string{"b", "c", "d"}
 	if err := one.CheckChange(&three); err != nil {
 		t.Error(err)
 	}
@@ -66,7 +66,7 @@ func TestMembersDoNotRestartWhenEtcdGrows(t *testing.T) {
 // testMove asks the controller, which does not run here, to move the last member to
 // another node and back.
 func testMove(t *testing.T, c *testClient, o Options) {
-	o.StoreNodes = append(slices.Clone(o.StoreNodes[:2]), "host4")
+	o.Etcd.Nodes = append(slices.Clone(o.Etcd.Nodes[:2]), "host4")
 	if err := c.CheckCluster(t.Context(), o); err == nil || !strings.Contains(err.Error(), "no node has the label") {
 		t.Errorf("to a node that there is not: %v", err)
 	}
@@ -74,7 +74,7 @@ func testMove(t *testing.T, c *testClient, o Options) {
 		dry      bool
 		to, node string
 	}{{true, "host4", "host3"}, {false, "host4", "host4"}, {false, "host3", "host3"}} {
-		o.StoreNodes[2] = step.to
+		o.Etcd.Nodes[2] = step.to
 		if err := c.Install(t.Context(), o, Settings{DryRun: step.dry, Report: func(Step) {}}); err != nil {
 			t.Fatal(err)
 		}

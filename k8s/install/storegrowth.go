@@ -18,9 +18,9 @@ const growsKey = "etcd-grows"
 // has holds the installed options, or is nil.
 func (o *Options) choosesMembers(has *Options) bool {
 	if has == nil || o.Release != "" {
-		return o.Members != 0 || len(o.StoreNodes) > 0
+		return o.Etcd.Members != 0 || len(o.Etcd.Nodes) > 0
 	}
-	return !has.growsStore || o.Members != has.Members || !slices.Equal(o.StoreNodes, has.StoreNodes)
+	return !has.growsStore || o.Etcd.Members != has.Etcd.Members || !slices.Equal(o.Etcd.Nodes, has.Etcd.Nodes)
 }
 
 // followGrowth updates stored options whose number of members is left to the controller. Once
@@ -33,11 +33,11 @@ func (c *apiClient) followGrowth(ctx context.Context, stored *corev1.ConfigMap, 
 
 	// Without the record, the number stays the controller's. A damaged one must not prevent repairs.
 	record, _ := c.keeper(stored.Namespace).Record(ctx)
-	if record == nil || record.State.Members <= o.Members {
+	if record == nil || record.State.Members <= o.Etcd.Members {
 		return
 	}
 
-	if len(o.StoreNodes) > 0 {
+	if len(o.Etcd.Nodes) > 0 {
 		var hosts []string
 		for _, slot := range record.State.Slots {
 			if slot.Node != "" && !slices.Contains(hosts, slot.Node) {
@@ -47,9 +47,9 @@ func (c *apiClient) followGrowth(ctx context.Context, stored *corev1.ConfigMap, 
 		if len(hosts) != record.State.Members {
 			return // A member has no node yet.
 		}
-		o.StoreNodes = hosts
+		o.Etcd.Nodes = hosts
 	}
 
-	o.Members = record.State.Members
+	o.Etcd.Members = record.State.Members
 	o.growsStore = false
 }

@@ -12,14 +12,14 @@ func (c *apiClient) keeper(namespace string) *etcdkeeper.Client {
 // storeSpec returns what the controller makes of etcd. The template "causeway.etcdSpec" must agree.
 func (o *Options) storeSpec() etcdkeeper.Spec {
 	ports := o.Ports.WithDefaults()
-	members := o.Members
+	members := o.Etcd.Members
 	if o.growsStore {
 		members = 0
 	}
 
 	return etcdkeeper.Spec{
-		Members: members, Nodes: append([]string{}, o.StoreNodes...), Token: o.StoreToken,
-		OnNodes:    len(o.StoreNodes) > 0 || (o.Mode == ModeCNI && o.StorageClass == ""),
+		Members: members, Nodes: append([]string{}, o.Etcd.Nodes...), Token: o.Etcd.Token,
+		OnNodes:    len(o.Etcd.Nodes) > 0 || (o.Mode == ModeCNI && o.Etcd.StorageClass == ""),
 		ClientPort: int(ports.EtcdClient), PeerPort: int(ports.EtcdPeer),
 	}
 }

@@ -40,7 +40,7 @@ func RemoveStoreData(token string) error {
 // uses local disks. It prefers nodes that no autoscaler owns, and spreads them over
 // as many zones as possible.
 func (c *Cluster) PlaceStore(ctx context.Context, o *Options) error {
-	if o.Mode != ModeCNI || o.StorageClass != "" || len(o.StoreNodes) > 0 {
+	if o.Mode != ModeCNI || o.Etcd.StorageClass != "" || len(o.Etcd.Nodes) > 0 {
 		return nil
 	}
 	if store, err := c.api.keeper(o.Namespace).Survey(ctx); err != nil || store.Used() {
@@ -53,9 +53,9 @@ func (c *Cluster) PlaceStore(ctx context.Context, o *Options) error {
 	if err != nil {
 		return fmt.Errorf("the API server %s: list Nodes: %w", c.api.Host, err)
 	}
-	o.StoreNodes = chooseNodes(o.storeCandidates(nodes), o.Members)
-	if n := len(o.StoreNodes); n < o.Members {
-		return tooFewNodes(n, len(nodes), o.Members)
+	o.Etcd.Nodes = chooseNodes(o.storeCandidates(nodes), o.Etcd.Members)
+	if n := len(o.Etcd.Nodes); n < o.Etcd.Members {
+		return tooFewNodes(n, len(nodes), o.Etcd.Members)
 	}
 	return nil
 }
@@ -65,11 +65,11 @@ const oneMemberDetected = "etcd: one member, which grows to 3 when the cluster h
 // fitStore completes the number of members and their nodes, from the installed
 // options, from retained data or from the cluster's size.
 func (c *Cluster) fitStore(ctx context.Context, has, o *Options) (detected []string, err error) {
-	setDefault(&o.Members, len(o.StoreNodes))
+	setDefault(&o.Etcd.Members, len(o.Etcd.Nodes))
 	if has != nil {
-		setDefault(&o.Members, has.Members)
-		if o.Release != "" || len(o.StoreNodes) == 0 || o.Members == has.Members ||
-			!slices.Equal(o.StoreNodes, has.StoreNodes) {
+		setDefault(&o.Etcd.Members, has.Etcd.Members)
+		if o.Release != "" || len(o.Etcd.Nodes) == 0 || o.Etcd.Members == has.Etcd.Members ||
+			!slices.Equal(o.Etcd.Nodes, has.Etcd.Nodes) {
 			return nil, nil
 		}
 	}
@@ -83,8 +83,8 @@ func (c *Cluster) fitStore(ctx context.Context, has, o *Options) (detected []str
 	}
 	eligible := o.storeCandidates(nodes)
 	if !store.Used() && has == nil {
-		if n := len(chooseNodes(eligible, installopt.DefaultMembers)); o.Members == 0 && 0 < n && n < installopt.DefaultMembers {
-			o.Members = 1
+		if n := len(chooseNodes(eligible, installopt.DefaultMembers)); o.Etcd.Members == 0 && 0 < n && n < installopt.DefaultMembers {
+			o.Etcd.Members = 1
 			detected = []string{oneMemberDetected}
 		}
 		return detected, nil
@@ -93,14 +93,14 @@ func (c *Cluster) fitStore(ctx context.Context, has, o *Options) (detected []str
 	if s == nil {
 		s = &plan.State{OnNodes: true}
 	}
-	setDefault(&o.Members, s.Members)
-	if o.Release != "" || !s.OnNodes || (has == nil && o.StorageClass != "") {
+	setDefault(&o.Etcd.Members, s.Members)
+	if o.Release != "" || !s.OnNodes || (has == nil && o.Etcd.StorageClass != "") {
 		return nil, nil
 	}
 	if matches(tokenPattern, s.Token) {
-		o.StoreToken = s.Token // so that a purge finds the directories
+		o.Etcd.Token = s.Token // so that a purge finds the directories
 	}
-	if has == nil && len(o.StoreNodes) > 0 {
+	if has == nil && len(o.Etcd.Nodes) > 0 {
 		return nil, nil
 	}
 	// The CLI lists the nodes. Those that have data come first.
@@ -108,14 +108,14 @@ func (c *Cluster) fitStore(ctx context.Context, has, o *Options) (detected []str
 	for _, slot := range s.Slots {
 		hosts = append(hosts, slot.Node)
 	}
-	o.StoreNodes = nil
+	o.Etcd.Nodes = nil
 	for _, host := range append(hosts, chooseNodes(eligible, plan.MaxSlots)...) {
-		if host != "" && len(o.StoreNodes) < o.Members && !slices.Contains(o.StoreNodes, host) {
-			o.StoreNodes = append(o.StoreNodes, host)
+		if host != "" && len(o.Etcd.Nodes) < o.Etcd.Members && !slices.Contains(o.Etcd.Nodes, host) {
+			o.Etcd.Nodes = append(o.Etcd.Nodes, host)
 		}
 	}
-	if len(o.StoreNodes) < o.Members {
-		return nil, tooFewNodes(len(o.StoreNodes), len(nodes), o.Members)
+	if len(o.Etcd.Nodes) < o.Etcd.Members {
+		return nil, tooFewNodes(len(o.Etcd.Nodes), len(nodes), o.Etcd.Members)
 	}
 	return nil, nil
 }
@@ -170,7 +170,7 @@ func canRunMember(n *corev1.Node) bool {
 
 // checkStoreNodes rejects nodes that do not exist.
 func checkStoreNodes(nodes []corev1.Node, o Options) error {
-	for _, name := range o.StoreNodes {
+	for _, name := range o.Etcd.Nodes {
 		if !slices.ContainsFunc(nodes, func(n corev1.Node) bool { return n.Labels[corev1.LabelHostname] == name }) {
 			return fmt.Errorf("--etcd-nodes: no node has the label %s=%s", corev1.LabelHostname, name)
 		}

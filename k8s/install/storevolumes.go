@@ -34,14 +34,14 @@ func (c *apiClient) checkStoreData(ctx context.Context, o Options) error {
 		return err
 	}
 	switch s := store.Existing(); {
-	case s.OnNodes && o.StorageClass != "":
+	case s.OnNodes && o.Etcd.StorageClass != "":
 		return errors.New("--etcd-storage-class: etcd's data is on the nodes' disks, and cannot move to volumes: " +
 			"leave the class out")
-	case !s.OnNodes && len(o.StoreNodes) > 0:
+	case !s.OnNodes && len(o.Etcd.Nodes) > 0:
 		return errors.New("--etcd-nodes: etcd's data is in volumes, and cannot move to the nodes' disks: " +
 			"leave the nodes out, and see --etcd-node-selector")
 	}
-	small := smallClaims(store, o.StorageSize)
+	small := smallClaims(store, o.Etcd.StorageSize)
 	if len(small) == 0 {
 		return nil
 	}
@@ -59,7 +59,7 @@ func (c *apiClient) checkStoreData(ctx context.Context, o Options) error {
 		}) {
 			return fmt.Errorf("--etcd-storage-size %s: the claim %s cannot grow from %s, "+
 				"because its StorageClass %q does not have allowVolumeExpansion: set that if its driver supports it",
-				o.StorageSize, claim.Name, claim.Spec.Resources.Requests.Storage(), name)
+				o.Etcd.StorageSize, claim.Name, claim.Spec.Resources.Requests.Storage(), name)
 		}
 	}
 	return nil
@@ -92,7 +92,7 @@ func (c *apiClient) prepareStore(ctx context.Context, o Options, report func(Ste
 		return err
 	}
 	setup := etcdkeeper.Setup{
-		Spec: o.storeSpec(), Pod: &set.Spec.Template.Spec, Size: resource.MustParse(o.StorageSize),
+		Spec: o.storeSpec(), Pod: &set.Spec.Template.Spec, Size: resource.MustParse(o.Etcd.StorageSize),
 	}
 	if !setup.Spec.OnNodes && o.Release != "" {
 		err := preflight{api: c}.checkStorage(ctx, o)
@@ -124,14 +124,14 @@ func (c *apiClient) prepareStore(ctx context.Context, o Options, report func(Ste
 		}
 		report(step)
 	}
-	for _, claim := range smallClaims(before, o.StorageSize) {
+	for _, claim := range smallClaims(before, o.Etcd.StorageSize) {
 		if err := patchObject(ctx, c, claim, map[string]any{"spec": map[string]any{"resources": map[string]any{
-			"requests": map[string]string{"storage": o.StorageSize},
+			"requests": map[string]string{"storage": o.Etcd.StorageSize},
 		}}}); err != nil {
 			return err
 		}
 		object := "PersistentVolumeClaim " + o.Namespace + "/" + claim.Name
-		report(Step{Object: object, Did: Configured, Text: o.StorageSize})
+		report(Step{Object: object, Did: Configured, Text: o.Etcd.StorageSize})
 	}
 	if before.Set == nil || sameClaim(before.Set.Spec.VolumeClaimTemplates[0], set.Spec.VolumeClaimTemplates[0]) {
 		return nil

@@ -13,10 +13,10 @@ func TestOptionsMustFitTheData(t *testing.T) {
 		want    string
 	}{
 		{false, func(*Options) {}, "<nil>"},
-		{true, func(o *Options) { o.StorageSize = "4Gi" }, "<nil>"},
-		{false, func(o *Options) { o.StorageSize = "4Gi" }, `StorageClass "fast" does not have allowVolumeExpansion`},
-		{true, func(o *Options) { o.StorageSize = "1Gi" }, "volumes cannot shrink"},
-		{true, func(o *Options) { o.StoreNodes = []string{"a", "b", "c"} }, "cannot move to the nodes' disks"},
+		{true, func(o *Options) { o.Etcd.StorageSize = "4Gi" }, "<nil>"},
+		{false, func(o *Options) { o.Etcd.StorageSize = "4Gi" }, `StorageClass "fast" does not have allowVolumeExpansion`},
+		{true, func(o *Options) { o.Etcd.StorageSize = "1Gi" }, "volumes cannot shrink"},
+		{true, func(o *Options) { o.Etcd.Nodes = []string{"a", "b", "c"} }, "cannot move to the nodes' disks"},
 	} {
 		c := clusterOf(t, map[string]string{
 			"storageclasses": fmt.Sprintf("[{metadata: {name: fast}, allowVolumeExpansion: %t}]", tc.expands),

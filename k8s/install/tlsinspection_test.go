@@ -12,7 +12,7 @@ import (
 func TestTLSInspectionInstallsOnlyTheGrantCRD(t *testing.T) {
 	testenv.Release(t, testenv.Install)
 	o := testOptions()
-	o.TLSInspection = true
+	o.TLSInspection.Enabled = true
 	for name, install := range map[string]func(*testClient) error{
 		"CLI": func(c *testClient) error { return c.Install(t.Context(), o, Settings{Report: func(Step) {}}) },
 		"Helm": func(c *testClient) error {

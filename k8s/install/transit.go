@@ -13,32 +13,84 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation/field"
 
 	"causeway/internal/installopt"
+	"causeway/tunnel/transit"
 )
+
+// Transit exposes the transit port, which peers dial if they cannot reach the nodes. A cluster
+// that only dials out needs at most a proxy.
+type Transit struct {
+	// --transit: expose one port for peers that cannot reach the nodes, as `TYPE` loadbalancer, nodeport or
+	//   off
+	// +doc: Type of the Service causeway-transit: LoadBalancer or NodePort. In Helm, empty means off
+	// +default: "off"
+	// +agent: transit.expose
+	// +agentValue: true
+	// +schema: OneOf("", "LoadBalancer", "NodePort")
+	// +resets: transit.servicePort transit.tcpOnly transit.annotations
+	Service corev1.ServiceType `json:"service,omitempty"`
+
+	// --transit-service-port: `PORT` of the transit load balancer, such as 443 (default: --transit-port)
+	ServicePort uint16 `json:"servicePort,omitempty"`
+
+	// --transit-tcp-only: leave UDP out of the transit Service, for load balancers that cannot serve both
+	//   protocols
+	// +default: false
+	TCPOnly bool `json:"tcpOnly,omitempty"`
+
+	// --transit-annotation: annotation of the transit Service, as `KEY=VALUE` (repeatable)
+	// +repeatable
+	Annotations map[string]string `json:"annotations,omitempty"`
+
+	// --transit-address: `HOST:PORT` at which peers dial the transit port (default: the Service's addresses)
+	// +agent: peering.transitEndpoints
+	// +schema: ArrayOf(Matching(HostPortPattern))
+	Addresses []string `json:"addresses,omitempty"`
+
+	// --transit-hub: relay between all transit peers that agree to it, as their hub
+	// +doc: Relay between all transit peers that agree to it; see docs/use/hubs.md
+	// +default: false
+	// +agent: transit.hub
+	Hub bool `json:"hub,omitempty"`
+
+	TransitProxy
+}
+
+// TransitProxy is the HTTP proxy through which the cluster dials its peers.
+type TransitProxy struct {
+	// --transit-proxy: dial peers' transit ports through the HTTP proxy at `URL`; empty stops that
+	// +agent: transit.proxy
+	// +resets: transit.noProxy transit.proxySecret transit.proxyCASecret
+	// +pattern: "https?://" + hostPattern + "(:" + portPattern + ")?/?"
+	// +want: http://HOST:PORT or https://HOST:PORT; it must not have credentials, which go in
+	//   --transit-proxy-secret
+	Proxy string `json:"proxy,omitempty"`
+
+	// --transit-no-proxy: comma-separated `LIST` of domains, IPs and CIDRs to dial without that proxy
+	// +agent: transit.noProxy
+	// +pattern: exclusionPattern + "(, *" + exclusionPattern + ")*"
+	// +want: comma-separated domains, IPs and CIDRs
+	NoProxy string `json:"noProxy,omitempty"`
+
+	// --transit-proxy-secret: `SECRET` with that proxy's USER:PASSWORD under the key credentials
+	// +pattern: secretPattern
+	// +want: ${wantSecret}
+	// +agent: transit.proxyCredentialsFile
+	// +agentValue: SecretsDir + "transit-proxy/credentials"
+	ProxySecret string `json:"proxySecret,omitempty"`
+
+	// --transit-proxy-ca-secret: `SECRET` with an HTTPS proxy's CA as ca.crt
+	// +pattern: secretPattern
+	// +want: ${wantSecret}
+	// +agent: transit.proxyCAFile
+	// +agentValue: SecretsDir + "transit-proxy-ca/ca.crt"
+	ProxyCASecret string `json:"proxyCASecret,omitempty"`
+}
 
 // The values of Transit.Service.
 const (
 	TransitLoadBalancer = corev1.ServiceTypeLoadBalancer
 	TransitNodePort     = corev1.ServiceTypeNodePort
 )
-
-// Transit exposes the transit port, which peers dial if they cannot reach the
-// nodes. A cluster that only dials out needs at most a proxy.
-type Transit struct {
-	// Service is the type of the Service that leads to the transit nodes:
-	// LoadBalancer, NodePort, or empty for none.
-	Service corev1.ServiceType `json:"service,omitempty"`
-	// ServicePort is the load balancer's port. 0 means that of the nodes.
-	ServicePort uint16 `json:"servicePort,omitempty"`
-	// TCPOnly is for load balancers that cannot serve UDP beside TCP.
-	TCPOnly bool `json:"tcpOnly,omitempty"`
-	// Annotations of the Service configure a cloud's load balancer.
-	Annotations map[string]string `json:"annotations,omitempty"`
-	// Addresses are what peers dial, each HOST:PORT. The default is the Service's.
-	Addresses []string `json:"addresses,omitempty"`
-	// Hub relays between all transit peers that agree to it.
-	Hub bool `json:"hub,omitempty"`
-	TransitProxy
-}
 
 func (t Transit) check() error {
 	if !slices.Contains([]corev1.ServiceType{
@@ -61,4 +113,17 @@ func (t Transit) check() error {
 		}
 	}
 	return t.TransitProxy.check()
+}
+
+func (p TransitProxy) check() error {
+	if p.Proxy == "" && p != (TransitProxy{}) {
+		return errors.New(
+			"--transit-no-proxy, --transit-proxy-secret and --transit-proxy-ca-secret require --transit-proxy")
+	} else if p.Proxy == "" {
+		return nil
+	}
+	if err := (&transit.Proxy{URL: p.Proxy, Exclude: transit.SplitExclusions(p.NoProxy)}).Validate(); err != nil {
+		return fmt.Errorf("--transit-proxy: %w", err)
+	}
+	return nil
 }

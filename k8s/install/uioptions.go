@@ -13,28 +13,63 @@ import (
 	"causeway/internal/ports"
 )
 
-// UI configures the shared web UI. The zero value disables it and is not stored.
+// UI configures the shared web UI. Its strings become flags of its command, without "ui-".
 type UI struct {
+	// --ui: run the shared web UI in the cluster; --ui=false removes it
+	// +default: false
+	// +resets: ui
 	Enabled bool `json:"enabled,omitempty"`
-	// BasePath is the path under which browsers see the UI, such as /causeway.
+
+	// --ui-base-path: `PATH` under which browsers see the UI, such as /causeway
+	// +schema: Matching(`(/[A-Za-z0-9][A-Za-z0-9._-]*)*/?`)
+	// +want: a path such as /causeway
 	BasePath string `json:"basePath,omitempty"`
-	// AllowNamespaces, AllowCIDRs and AllowGateways are the sources that the UI's
-	// NetworkPolicy admits.
-	AllowNamespaces []string       `json:"allowNamespaces,omitempty"`
-	AllowCIDRs      []netip.Prefix `json:"allowCIDRs,omitempty"`
-	AllowGateways   bool           `json:"allowGateways,omitempty"`
-	// TrustedProxies are the IPs, CIDRs or DNS names whose identity headers count.
+
+	// --ui-allow-namespaces: `NAMESPACES` whose pods may connect to the UI
+	// +schema: ArrayOf(Matching(LabelPattern))
+	AllowNamespaces []string `json:"allowNamespaces,omitempty"`
+
+	// --ui-allow-cidrs: `CIDRS` that may connect to the UI
+	AllowCIDRs []netip.Prefix `json:"allowCIDRs,omitempty"`
+
+	// --ui-allow-gateways: let Causeway's gateways connect to the UI
+	// +default: false
+	AllowGateways bool `json:"allowGateways,omitempty"`
+
+	// --ui-trusted-proxies: `ADDRESSES` whose identity headers the UI accepts: IPs, CIDRs or DNS names
+	// +doc: IPs, CIDRs or DNS names of the SSO proxy. Whoever has such an address can act as any user. Without
+	//   any, users need a Kubernetes token
+	// +schema: ArrayOf(Matching(ProxyPattern))
 	TrustedProxies []string `json:"trustedProxies,omitempty"`
-	// UserHeader defaults to X-Forwarded-User. Without GroupsHeader, a proxy's users
-	// have no groups.
-	UserHeader   string `json:"userHeader,omitempty"`
+
+	// --ui-user-header: `HEADER` with a trusted proxy's user (default X-Forwarded-User)
+	// +doc: Header with the user, which the proxy must always set or remove. Default: X-Forwarded-User
+	// +schema: header
+	// +want: ${wantHeader}
+	UserHeader string `json:"userHeader,omitempty"`
+
+	// --ui-groups-header: `HEADER` with that user's groups (default: none)
+	// +doc: Header with the groups, which the proxy must always set or remove. Default: no groups
+	// +schema: header
+	// +want: ${wantHeader}
 	GroupsHeader string `json:"groupsHeader,omitempty"`
-	// UserPrefix and GroupPrefix turn a proxy's names into those of RBAC.
-	UserPrefix  string `json:"userPrefix,omitempty"`
+
+	// --ui-user-prefix: `PREFIX` of that user's name in RBAC
+	// +schema: namePrefix
+	// +want: ${wantPrefix}
+	UserPrefix string `json:"userPrefix,omitempty"`
+
+	// --ui-group-prefix: `PREFIX` of those groups' names in RBAC
+	// +schema: namePrefix
+	// +want: ${wantPrefix}
 	GroupPrefix string `json:"groupPrefix,omitempty"`
-	// Observers are the groups that may run "clustermesh observe" through the UI.
+
+	// --ui-observers: `GROUPS` that may run observe through the UI, without pods/exec
+	// +schema: ArrayOf(Matching(".+"))
 	Observers []string `json:"observers,omitempty"`
-	// AgentPort is where agents serve the UI; 0 means ports.UIAgent.
+
+	// --ui-agent-port: `PORT` on which agents serve the UI
+	// +default: ports.UIAgent
 	AgentPort uint16 `json:"agentPort,omitempty"`
 }
 

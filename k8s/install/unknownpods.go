@@ -24,7 +24,7 @@ func (det detector) planUnknownPods(ctx context.Context, o *Options, skipChecks 
 	if err != nil {
 		return err
 	}
-	s.Nodes = slices.DeleteFunc(s.Nodes, func(n corev1.Node) bool { return !runsAgent(o.Agent, &n) })
+	s.Nodes = slices.DeleteFunc(s.Nodes, func(n corev1.Node) bool { return !runsAgent(o.Agent.Workload, &n) })
 	if skipChecks {
 		s.Pods = nil
 	}

@@ -10,37 +10,71 @@ import (
 	"causeway/identity/spiffe/svid"
 )
 
+// WorkloadIdentity configures SVIDs for pods.
+type WorkloadIdentity struct {
+	// --workload-identity: give pods SPIFFE SVIDs; --workload-identity=false stops that and deletes the
+	//   workload CA
+	// +default: false
+	// +agent: workloadIdentity.enabled
+	// +resets: workloadIdentity
+	Enabled bool `json:"enabled,omitempty"`
+
+	// --csi-driver: `NAME` of the SVID volume's CSI driver, or none (default csi.spiffe.io)
+	// +agent: workloadIdentity.csiDriver
+	// +schema: optional(CSIDriverPattern)
+	CSIDriver string `json:"csiDriver,omitempty"`
+
+	// --kubelet-dir: the kubelet's root `DIR`, for the SVID volume (default /var/lib/kubelet)
+	// +schema: optional(KubeletDirPattern)
+	KubeletDir string `json:"kubeletDir,omitempty"`
+
+	// --trust-domain: the cluster's SPIFFE trust `DOMAIN` (default CLUSTER.causeway)
+	// +schema: optional(`[a-z0-9_-]+(\.[a-z0-9_-]+)*`)
+	TrustDomain string `json:"trustDomain,omitempty"`
+
+	// --svid-granularity: `LEVEL` at which pods share a SPIFFE ID: namespace, service-account (default) or pod
+	// +controller
+	// +schema: OneOf("", "namespace", "service-account", "pod")
+	Granularity string `json:"granularity,omitempty"`
+
+	// --svid-dns-domain: add the names of a pod's Services in this DNS `DOMAIN`, such as cluster.local, to its
+	//   SVID
+	// +controller
+	// +schema: optional(secretPattern)
+	DNSDomain string `json:"dnsDomain,omitempty"`
+
+	// --bundle-endpoint-port: serve the SPIFFE bundle endpoint on this TCP `PORT` of the controller
+	// +controller
+	BundleEndpointPort uint16 `json:"bundleEndpointPort,omitempty"`
+
+	// --bundle-endpoint-secret: `NAME` of a TLS Secret for the bundle endpoint, which selects the profile
+	//   https_web
+	// +controller
+	// +schema: optional(secretPattern)
+	BundleEndpointSecret string `json:"bundleEndpointSecret,omitempty"`
+
+	// --svid-ttl: SVID lifetime, a `DURATION` from 10s to 24h (default 1h)
+	// +controller
+	// +schema: duration
+	TTL string `json:"ttl,omitempty"`
+
+	// --workload-ca-secret: `NAME` of a Secret in Causeway's namespace with the CA that signs SVIDs (default:
+	//   a generated CA)
+	// +doc: Secret in Causeway's namespace with the signing CA (tls.crt, tls.key, ca.crt). Default: generated
+	// +controller
+	// +schema: optional(secretPattern)
+	CASecret string `json:"caSecret,omitempty"`
+
+	// --workload-ca-issuer: `URL` of the CA that signs a short-lived workload CA: cert-manager:KIND/NAME or
+	//   vault://HOST:PORT/MOUNT?OPTIONS
+	CAIssuer string `json:"caIssuer,omitempty"`
+
+	// +doc: JWT-SVIDs; see docs/use/workload-jwt.md
+	JWT JWT `json:"jwt,omitzero"`
+}
+
 // meshName is the agents' default, which an installation does not change.
 const meshName = "causeway"
-
-// WorkloadIdentity configures SVIDs for pods. The zero value disables them and
-// is not stored.
-type WorkloadIdentity struct {
-	Enabled bool `json:"enabled,omitempty"`
-	// TrustDomain defaults to CLUSTER.causeway.
-	TrustDomain string `json:"trustDomain,omitempty"`
-	// Granularity is namespace, service-account or pod. Empty means service-account.
-	Granularity string `json:"granularity,omitempty"`
-	// DNSDomain, such as cluster.local, adds the names of a pod's Services to its SVID.
-	DNSDomain string `json:"dnsDomain,omitempty"`
-	// BundleEndpointPort enables the controller's SPIFFE bundle endpoint.
-	BundleEndpointPort uint16 `json:"bundleEndpointPort,omitempty"`
-	// BundleEndpointSecret names a TLS Secret, and selects the profile https_web.
-	BundleEndpointSecret string `json:"bundleEndpointSecret,omitempty"`
-	// TTL is an SVID's lifetime, such as 30m. Empty means one hour.
-	TTL string `json:"ttl,omitempty"`
-	// CASecret names a Secret in Causeway's namespace that holds the signing CA.
-	// If it is empty, the controller generates one.
-	CASecret string `json:"caSecret,omitempty"`
-	// CAIssuer, instead of CASecret, is the URL of cert-manager's or Vault's CA,
-	// which signs an intermediate.
-	CAIssuer string `json:"caIssuer,omitempty"`
-	JWT      JWT    `json:"jwt,omitzero"`
-	// CSIDriver names the volume's driver, or is "none". Empty means csi.spiffe.io.
-	CSIDriver string `json:"csiDriver,omitempty"`
-	// KubeletDir is the kubelet's root directory. Empty means /var/lib/kubelet.
-	KubeletDir string `json:"kubeletDir,omitempty"`
-}
 
 func (w WorkloadIdentity) check(mode string) error {
 	if err := w.checkVolume(mode); err != nil {

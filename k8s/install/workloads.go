@@ -14,25 +14,110 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 )
 
-// Workload holds the resources, scheduling constraints and metadata of a component's pods.
+// Etcd configures Causeway's etcd.
+type Etcd struct {
+	// --etcd-members: etcd members, on separate nodes: 1, 3 or 5; by default, a cluster has 1 until it has
+	//   three nodes
+	// +doc: 1, 3 or 5, on separate nodes; etcd grows or shrinks when you change it. Detected: the number of
+	//   preferred nodes, or else 3, or 1 until the cluster has three nodes
+	// +stored: members
+	// +default: DefaultMembers
+	// +schema: OneOf(0, 1, 3, 5)
+	Members int `json:"members"`
+
+	// --etcd-nodes: preferred `NODES` for etcd's data, one per member (default: chosen in cni mode; chained
+	//   mode uses volumes)
+	// +doc: Preferred nodes, one per member, by kubernetes.io/hostname. They store the data on their disks. A
+	//   member uses another node while its own is cordoned or gone
+	// +stored: storeNodes
+	// +schema: nodeNames
+	Nodes []string `json:"nodes,omitempty"`
+
+	// --etcd-storage-class: StorageClass `NAME` for etcd volumes (default in chained mode: the cluster's
+	//   default)
+	// +doc: Without a class and nodes, the data is on the disks of chosen nodes in cni mode, or if the cluster
+	//   has no default class. In cni mode, a class must work without the pod network
+	// +stored: storageClass
+	// +schema: optional(secretPattern)
+	// +fixed: the volumes already exist
+	StorageClass string `json:"storageClass,omitempty"`
+
+	// --etcd-storage-size: `SIZE` of each etcd volume, which can only grow
+	// +doc: Size of each volume. It can grow, if the class allows volume expansion
+	// +stored: storageSize
+	// +default: DefaultStorage
+	// +chart: DefaultStorage
+	// +schema: Matching(QuantityPattern)
+	StorageSize string `json:"storageSize"`
+
+	// +doc: Names the directory on nodes at the first installation. Default: the release name
+	// +stored: storeToken
+	// +schema: Schema{"type": textOrInteger, "pattern": `^[A-Za-z0-9._-]*$`}
+	Token string `json:"token"`
+
+	Workload
+}
+
+// Agent configures the agents' pods.
+type Agent struct {
+	// --agent-update-strategy: number or percentage of `AGENTS` to replace at a time, or OnDelete
+	// +doc: Agents to replace at a time; in Helm {rollingUpdate: {maxUnavailable: 1}} or {type: OnDelete}
+	// +stored: agentUpdateStrategy
+	// +default: "10%"
+	// +schema: updateStrategy
+	UpdateStrategy UpdateStrategy `json:"updateStrategy,omitzero"`
+
+	Workload
+}
+
+// Controller configures the controller's pods.
+type Controller struct {
+	// --controller-replicas: `NUMBER` of controller pods
+	// +stored: controllerReplicas
+	// +default: DefaultReplicas
+	// +omitDefault
+	// +chart: DefaultReplicas
+	// +schema: between(1, 65535)
+	Replicas int32 `json:"replicas,omitempty"`
+
+	Workload
+}
+
+// Workload has the resources, scheduling constraints and metadata of a component's pods.
 type Workload struct {
-	// Resources, unless empty, replace the default requests.
+	// --${section}-resources: `RESOURCES` of ${section} pods, such as requests.cpu=100m,limits.memory=1Gi
+	// +doc: Replaces the default requests
 	Resources corev1.ResourceRequirements `json:"resources,omitzero"`
-	// Tolerations are added to those that a cluster without a pod network needs.
-	// Without any, agents tolerate every taint.
-	Tolerations  []corev1.Toleration `json:"tolerations,omitempty"`
-	NodeSelector map[string]string   `json:"nodeSelector,omitempty"`
-	// PodLabels and PodAnnotations are added to Causeway's own.
-	PodLabels      map[string]string `json:"podLabels,omitempty"`
+
+	// --${section}-tolerations: `TAINTS` that ${section} pods tolerate, each KEY[=VALUE][:EFFECT], or * for
+	//   all
+	// +doc: Added to those for nodes without a pod network. Without any, agents tolerate every taint
+	Tolerations []corev1.Toleration `json:"tolerations,omitempty"`
+
+	// --${section}-node-selector: `LABELS` of the nodes for ${section} pods, each KEY=VALUE
+	NodeSelector map[string]string `json:"nodeSelector,omitempty"`
+
+	// --${section}-pod-labels: `LABELS` to add to ${section} pods, each KEY=VALUE
+	// +schema: scalars
+	PodLabels map[string]string `json:"podLabels,omitempty"`
+
+	// --${section}-pod-annotations: annotation to add to ${section} pods, as `KEY=VALUE` (repeatable)
+	// +schema: scalars
+	// +repeatable
 	PodAnnotations map[string]string `json:"podAnnotations,omitempty"`
-	// PriorityClassName replaces the default, which is one of the system's.
+
+	// --${section}-priority-class: PriorityClass `NAME` of ${section} pods (default: one of the system's)
+	// +doc: Default: system-node-critical for agents, and system-cluster-critical for the others
+	// +schema: optional(secretPattern)
 	PriorityClassName string `json:"priorityClassName,omitempty"`
 }
 
 // Workloads returns the components' settings, by their names in flags and chart
 // values.
 func (o *Options) Workloads() map[string]*Workload {
-	return map[string]*Workload{"agent": &o.Agent, "etcd": &o.Etcd, "controller": &o.Controller}
+	return map[string]*Workload{
+		"agent": &o.Agent.Workload, "etcd": &o.Etcd.Workload, "controller": &o.Controller.Workload,
+	}
 }
 
 // admits reports whether the workload's own constraints let it run on a node,
@@ -63,11 +148,11 @@ func (o *Options) checkWorkloads() error {
 			return fmt.Errorf("--%s-%w", name, err)
 		}
 	}
-	if err := o.AgentUpdateStrategy.check(); err != nil {
+	if err := o.Agent.UpdateStrategy.check(); err != nil {
 		return err
 	}
-	if o.ControllerReplicas < 0 {
-		return fmt.Errorf("--controller-replicas %d: want at least 1", o.ControllerReplicas)
+	if o.Controller.Replicas < 0 {
+		return fmt.Errorf("--controller-replicas %d: want at least 1", o.Controller.Replicas)
 	}
 	return checkLabels("--monitoring-labels", o.Metrics.Labels)
 }

@@ -127,7 +127,7 @@ func TestCheckRejectsBadPodOptions(t *testing.T) {
 		"--etcd-pod-labels":        func(o *Options) { o.Etcd.PodLabels = map[string]string{"a": "b c"} },
 		"--agent-pod-annotations":  func(o *Options) { o.Agent.PodAnnotations = map[string]string{"a b": ""} },
 		"--agent-priority-class":   func(o *Options) { o.Agent.PriorityClassName = "High" },
-		"--agent-update-strategy":  func(o *Options) { o.AgentUpdateStrategy = ParseUpdateStrategy("0") },
+		"--agent-update-strategy":  func(o *Options) { o.Agent.UpdateStrategy = ParseUpdateStrategy("0") },
 		"--mtu":                    func(o *Options) { o.MTU = 1000 },
 		"--image-pull-secrets":     func(o *Options) { o.ImagePullSecrets = []string{"A"} },
 		"--monitoring-labels":      func(o *Options) { o.Metrics.Labels = map[string]string{"a": "b c"} },
@@ -142,14 +142,11 @@ func TestCheckRejectsBadPodOptions(t *testing.T) {
 
 func TestPodOptionsAreStored(t *testing.T) {
 	o := testOptions()
-	stored := Options{}
 	withPorts(&o)
 	withWorkloads(&o)
-	text, err := yaml.Marshal(o)
-	if err == nil {
-		err = yaml.UnmarshalStrict(text, &stored)
-	}
-	if err != nil || jsonText(podOf(t, o, agentComponent)) != jsonText(podOf(t, stored, agentComponent)) ||
+	text := storedOf(t, o)
+	stored, err := parseStored(&corev1.ConfigMap{Data: map[string]string{optionsKey: text}}, yaml.UnmarshalStrict)
+	if err != nil || jsonText(podOf(t, o, agentComponent)) != jsonText(podOf(t, *stored, agentComponent)) ||
 		!reflect.DeepEqual(o.Ports, stored.Ports) {
 		t.Errorf("error %v; stored:\n%s", err, text)
 	}

@@ -24,7 +24,7 @@ const (
 	FormatCauseway = "causeway"
 )
 
-// File is agent.FlowFileConfig.
+// File is settings.FlowFile.
 type File struct {
 	Path       string
 	Format     string

@@ -271,7 +271,7 @@ func (i *installFlags) options(
 		isNew = true
 		o = &install.Options{
 			ClusterName: i.kube.ClusterName(), Namespace: i.kube.Namespace, Image: defaultImage(),
-			StoreToken: install.NewStoreToken(), NodeCredentials: true,
+			Etcd: install.Etcd{Token: install.NewStoreToken()}, NodeCredentials: true,
 		}
 	case err != nil:
 		return nil, err
@@ -371,8 +371,8 @@ listed. Run the command again to clean them, or to clean up after a Helm release
 			if len(nodes.ImagePullSecrets) > 0 {
 				o.ImagePullSecrets = nodes.ImagePullSecrets
 			}
-			o.CNIBinDir = cmp.Or(nodes.CNIBinDir, o.CNIBinDir)
-			o.CNIConfDir = cmp.Or(nodes.CNIConfDir, o.CNIConfDir)
+			o.CNI.BinDir = cmp.Or(nodes.CNI.BinDir, o.CNI.BinDir)
+			o.CNI.ConfDir = cmp.Or(nodes.CNI.ConfDir, o.CNI.ConfDir)
 			if !yes {
 				what := "Its pods keep the primary CNI plugin's network but lose access to other clusters."
 				if o.Mode == install.ModeCNI {
@@ -393,8 +393,8 @@ listed. Run the command again to clean them, or to clean up after a Helm release
 	cmd.Flags().BoolVar(&yes, "yes", false, "skip the confirmation prompt")
 	cmd.Flags().BoolVar(&purge, "purge", false, "also delete the etcd volumes, CA, options, CRDs and namespace")
 	cmd.Flags().StringVar(&nodes.Image, "image", "", "container `IMAGE` that cleans the nodes if no agent has run (default: the installation's)")
-	cmd.Flags().StringSliceVar(&nodes.ImagePullSecrets, "image-pull-secrets", nil, "`SECRETS` for pulling that image (default: the installation's)")
-	cmd.Flags().StringVar(&nodes.CNIBinDir, "cni-bin-dir", "", "the nodes' CNI plugin `DIR` (default: the installation's)")
-	cmd.Flags().StringVar(&nodes.CNIConfDir, "cni-conf-dir", "", "the nodes' CNI configuration `DIR` (default: the installation's)")
+	cmd.Flags().StringSliceVar((*[]string)(&nodes.ImagePullSecrets), "image-pull-secrets", nil, "`SECRETS` for pulling that image (default: the installation's)")
+	cmd.Flags().StringVar(&nodes.CNI.BinDir, "cni-bin-dir", "", "the nodes' CNI plugin `DIR` (default: the installation's)")
+	cmd.Flags().StringVar(&nodes.CNI.ConfDir, "cni-conf-dir", "", "the nodes' CNI configuration `DIR` (default: the installation's)")
 	return cmd
 }

@@ -28,7 +28,7 @@ func addOptionFlags(flags *pflag.FlagSet) optionFlags {
 	values := optionFlags{}
 	blank := new(install.Options)
 	for _, o := range installopt.All {
-		if o.Flag == "" || o.Field == installopt.NoField {
+		if o.Flag == "" || o.Stored == installopt.NotStored {
 			continue
 		}
 		t := o.In(blank).Type()
@@ -115,6 +115,9 @@ func parseOption(option installopt.Option, value any, o *install.Options) (any, 
 	switch option.Flag {
 	case "agent-update-strategy":
 		return install.ParseUpdateStrategy(text), nil
+	case "api-server":
+		o.APIServer = install.ParseAPIServer(text)
+		return o.APIServer.Host, nil
 	case "controller-replicas":
 		if value == uint16(0) {
 			return nil, errors.New("want at least 1")

@@ -16,7 +16,7 @@ func TestEveryFlagSetsItsOption(t *testing.T) {
 	samples := []string{"7", "true", "false", "nodeport", "10.0.0.0/8", "requests.cpu=1", "{verdicts: [dropped]}"}
 	NewInstallCommand(&cli.Env{}).Flags().VisitAll(func(f *pflag.Flag) {
 		option := installopt.ByFlag(f.Name)
-		if slices.Contains(runFlags, f.Name) || f.Name == "set" || f.Name == cli.HelpAllFlag || option.Field == installopt.NoField {
+		if slices.Contains(runFlags, f.Name) || f.Name == "set" || f.Name == cli.HelpAllFlag || option.Stored == installopt.NotStored {
 			return
 		}
 		if !slices.ContainsFunc(samples, func(text string) bool {

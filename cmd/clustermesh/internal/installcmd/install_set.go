@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"net"
 	"reflect"
 	"slices"
 	"strings"
@@ -70,7 +69,7 @@ func parseSet(flags *pflag.FlagSet, args []string) (setValues, error) {
 	}
 
 	// A value of the wrong type fails before any cluster is contacted.
-	return values, values.merge(&install.Options{APIServer: "host:443"})
+	return values, values.merge(&install.Options{APIServer: install.ParseAPIServer("host:443")})
 }
 
 // collect adds the values below a section, and rejects unknown keys.
@@ -128,12 +127,7 @@ func completeValues(*cobra.Command, []string, string) (words []cobra.Completion,
 // isObject reports whether a value is an object or a list of objects, which its
 // flag spells in another way.
 func isObject(option installopt.Option) bool {
-	field := option.In(new(install.Options))
-	if !field.IsValid() {
-		return false
-	}
-
-	t := field.Type()
+	t := option.In(new(install.Options)).Type()
 	if t.Kind() == reflect.Slice {
 		t = t.Elem()
 	}
@@ -225,7 +219,8 @@ func (values setValues) mergeAPIServer(o *install.Options) error {
 		return nil
 	}
 
-	host, port, _ := net.SplitHostPort(o.APIServer)
+	host := o.APIServer.Host
+	port := o.APIServer.Port
 	if hasHost {
 		host, _ = newHost.(string)
 	}
@@ -235,11 +230,11 @@ func (values setValues) mergeAPIServer(o *install.Options) error {
 
 	switch {
 	case host != "":
-		o.APIServer = net.JoinHostPort(host, cmp.Or(port, fmt.Sprint(installopt.ByValue(apiServerPort).Chart)))
+		o.APIServer = install.APIServer{Host: host, Port: cmp.Or(port, fmt.Sprint(installopt.ByValue(apiServerPort).Chart))}
 	case newPort != nil || (newHost != nil && newHost != ""):
 		return cli.UsageError("--set %s: want a DNS name or an IP", apiServerHost)
 	default:
-		o.APIServer = ""
+		o.APIServer = install.APIServer{}
 	}
 	return nil
 }
