@@ -2,7 +2,7 @@
 // flags, the chart's values and schema, the agents' configuration, messages for
 // Helm users, the rollback check and the reference page derive from [All].
 //
-// The list is generated from the options' declarations in package k8s/install/options, so that
+// The list is generated from the options' declarations in package k8s/install, so that
 // agents can use it without importing the installer. It reaches their fields by reflection.
 package installopt
 

@@ -1,10 +1,7 @@
 // Package install installs Causeway in a Kubernetes cluster and uninstalls it.
 //
-// options.go defines the options. objects.go, rbac.go, node.go, store.go and
-// controller.go are the only source of the Kubernetes objects, from which
-// chart.go also generates the Helm chart. apply.go, wait.go and remove.go manage
-// the objects in a cluster. change.go lists the checks and repairs that come
-// first, for both the CLI and the chart's setup Job.
+// An option is a field of [Values], with markers that deploy/optiontable reads.
+// The objects come from the templates of the Helm chart in deploy/helm.
 package install
 
 import (

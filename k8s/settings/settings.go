@@ -2,7 +2,7 @@
 // values have in common.
 //
 // A field's comment starts with its entry in the configuration reference. The markers below
-// that declare its installation option, as described in package k8s/install/options.
+// that declare its installation option, as described in package k8s/install.
 package settings
 
 import (

@@ -4,8 +4,8 @@ package rules_test
 
 // folders lists the top-level folders, lowest first. Each imports only earlier ones.
 var folders = []string{
-	"internal", "kvstore", "identity", "policy", "lb", "datapath", "tunnel", "observe",
-	"clustermesh", "k8s", "agent", "testbed", "cmd", "deploy",
+	"internal", "deploy", "kvstore", "identity", "policy", "lb", "datapath", "tunnel", "observe",
+	"clustermesh", "k8s", "agent", "testbed", "cmd",
 }
 
 // layers divides the folders further, lowest first. A package is in the layer of the
@@ -44,8 +44,8 @@ var layers = []layer{
 	// Tools are clients of the agents and of Kubernetes.
 	{folders: "observe", uses: "observe/api"},
 	{folders: "k8s/uiaccess k8s/gatewaycheck k8s/migrate k8s/controller/pool", uses: "k8s observe"},
-	{folders: "k8s/install k8s/probes k8s/remote k8s/rollback", uses: "k8s/controller/pool k8s/internal/peerings"},
-	{folders: "deploy", uses: "k8s/install"},
+	{folders: "deploy", uses: "internal"},
+	{folders: "k8s/install k8s/probes k8s/remote k8s/rollback", uses: "deploy k8s/controller/pool k8s/internal/peerings"},
 
 	// The daemons reach each other only through etcd and the node API.
 	{folders: "k8s/controller", uses: "clustermesh/ca k8s/controller/pool k8s/internal/peerings"},

@@ -1,5 +1,4 @@
-// Command chart generates the Helm chart in a directory, from the same objects
-// as "clustermesh install". It is run by go generate.
+// Command genchart writes the generated files of the Helm chart to a directory.
 package main
 
 import (
@@ -12,11 +11,11 @@ import (
 
 func main() {
 	if len(os.Args) != 2 {
-		fmt.Fprintln(os.Stderr, "usage: chart DIRECTORY")
+		fmt.Fprintln(os.Stderr, "usage: genchart DIRECTORY")
 		os.Exit(2)
 	}
 	if err := run(os.Args[1]); err != nil {
-		fmt.Fprintln(os.Stderr, "chart:", err)
+		fmt.Fprintln(os.Stderr, "genchart:", err)
 		os.Exit(1)
 	}
 }
