@@ -9,22 +9,31 @@ import (
 	"causeway/lb/gateway"
 )
 
+// Gateway configures Gateway API and Ingress.
+type Gateway struct {
+	// --gateway: serve Gateway API and Ingress; --gateway=false removes the gateway
+	// +default: false
+	// +resets: gateway
+	Enabled bool `json:"enabled,omitempty"`
+
+	// --gateway-addresses: how clients reach Gateways, `MODE` loadbalancer or nodes
+	// +default: "loadbalancer"
+	// +chart: "loadbalancer"
+	// +schema: OneOf("", "loadbalancer", "nodes")
+	Addresses gateway.AddressMode `json:"addresses,omitempty"`
+
+	// --ingress-mode: load balancer `MODE` of Ingresses: shared or dedicated
+	// +default: "shared"
+	// +chart: "shared"
+	// +schema: OneOf("", "shared", "dedicated")
+	IngressMode string `json:"ingressMode,omitempty"`
+}
+
 // Values of [Gateway.IngressMode].
 const (
 	IngressShared    = "shared"
 	IngressDedicated = "dedicated"
 )
-
-// Gateway configures Gateway API and Ingress. The zero value disables them.
-type Gateway struct {
-	Enabled bool `json:"enabled,omitempty"`
-	// Addresses is how clients reach a Gateway by default. Empty means
-	// [gateway.LoadBalancer].
-	Addresses gateway.AddressMode `json:"addresses,omitempty"`
-	// IngressMode is whether Ingresses share a load balancer by default. Empty
-	// means IngressShared.
-	IngressMode string `json:"ingressMode,omitempty"`
-}
 
 // hasRoutes reports whether the controller writes routes or addresses, which
 // outlive it until they are cleaned up.
@@ -52,38 +61,4 @@ func (o *Options) checkGateway() error {
 		}
 	}
 	return nil
-}
-
-// controllerArgs returns the controller's flags for the enabled features.
-func (o *Options) controllerArgs() (args []string) {
-	if o.Gateway.Enabled {
-		g := o.Gateway
-		setDefault(&g.Addresses, gateway.LoadBalancer)
-		setDefault(&g.IngressMode, IngressShared)
-		args = []string{"--gateway", "--gateway-addresses=" + string(g.Addresses), "--ingress-mode=" + g.IngressMode}
-	}
-	args = append(args, poolArgs(o.AddressPool)...)
-	if o.hasNodeAPI() {
-		args = append(args, nodeAPIFlag)
-	}
-	if o.Ports.NodeAPI != 0 {
-		args = append(args, fmt.Sprint("--node-api-port=", o.Ports.NodeAPI))
-	}
-	if o.Ports.Holder != 0 {
-		args = append(args, fmt.Sprint("--holder-port=", o.Ports.Holder))
-	}
-	args = slices.Concat(args, o.credentialsArgs(), o.tlsInspectionArgs(), o.issuerArgs(), o.clientSecretArgs())
-	args = append(args, o.GlobalDNS.controllerArgs()...)
-	args = append(args, nodeCIDRArgs(o)...)
-	args = append(args, o.WorkloadIdentity.JWT.controllerArgs()...)
-	return append(args, o.WorkloadIdentity.controllerArgs(o.ClusterName)...)
-}
-
-const poolFlag = "--address-pool="
-
-func poolArgs(entries []string) (args []string) {
-	for _, entry := range entries {
-		args = append(args, poolFlag+entry)
-	}
-	return args
 }

@@ -4,25 +4,78 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"maps"
 	"net/netip"
-	"reflect"
 	"slices"
-	"strings"
 	"time"
 
-	corev1 "k8s.io/api/core/v1"
 	apivalidation "k8s.io/apimachinery/pkg/api/validation"
-	"k8s.io/apimachinery/pkg/runtime"
-	"k8s.io/apimachinery/pkg/util/intstr"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 
 	"causeway/internal/installopt"
 	"causeway/internal/ports"
 	"causeway/internal/validate"
-	"causeway/k8s/watch"
 	"causeway/lb/globaldns"
 )
+
+// GlobalDNS configures the authoritative DNS servers. Zones enables them.
+type GlobalDNS struct {
+	// --global-dns-zone: serve these DNS `ZONES`, such as global.example.com; empty disables global DNS
+	// +agent: globalDNS.zones
+	// +resets: globalDNS
+	// +schema: dnsZones
+	Zones []string `json:"zones,omitempty"`
+
+	// --global-dns-mode: how resolvers reach the DNS servers, as `MODE` loadbalancer or nodes
+	// +default: "loadbalancer"
+	// +schema: OneOf("", "loadbalancer", "nodes")
+	Mode string `json:"mode,omitempty"`
+
+	// --global-dns-port: the nodes' `PORT` behind the DNS load balancer (default ${ports.GlobalDNS})
+	Port uint16 `json:"port,omitempty"`
+
+	// --global-dns-annotation: annotation of the DNS Service, as `KEY=VALUE` (repeatable)
+	// +repeatable
+	Annotations map[string]string `json:"annotations,omitempty"`
+
+	// --global-dns-address: `IPS` for this cluster's NS record (default: the load balancer's, or three nodes')
+	// +agent: globalDNS.addresses
+	Addresses []string `json:"addresses,omitempty"`
+
+	// --global-dns-peers: `PEERS` that the NS records may name (default: those without an import scope)
+	// +agent: globalDNS.nameServerPeers
+	// +schema: ArrayOf(Matching(LabelPattern))
+	NameServerPeers []string `json:"nameServerPeers,omitempty"`
+
+	// --global-dns-ttl: TTL of DNS responses, a `DURATION` from 0s to 1h (default 10s)
+	// +agent: globalDNS.ttl
+	// +schema: Matching(`([0-9]+[hms])*`)
+	TTL string `json:"ttl,omitempty"`
+
+	// --global-dns-probe: avoid clusters whose public address does not accept connections
+	// +default: false
+	// +agent: globalDNS.probe
+	Probe bool `json:"probe,omitempty"`
+
+	// --global-dns-acme-domain: make _acme-challenge.NAME a CNAME for NAME in this `DOMAIN`
+	// +agent: globalDNS.acmeDomain
+	// +schema: optional(domainPattern)
+	ACMEDomain string `json:"acmeDomain,omitempty"`
+
+	// --global-dns-rate-limit: UDP `RESPONSES` per second and node to one network, or -1 for any (default 200)
+	// +agent: globalDNS.rateLimit
+	// +schema: between(-1, MaxDNSRate)
+	RateLimit int `json:"rateLimit,omitempty"`
+
+	// --global-dns-resolver: resolvers for the delegation check, each `IP[:PORT]` (default: the nodes')
+	// +agent: globalDNS.resolvers
+	// +schema: ArrayOf(Matching(`[0-9A-Fa-f:.\[\]]+`))
+	Resolvers []string `json:"resolvers,omitempty"`
+
+	// --global-dns-skip-check: do not check the zones' delegation
+	// +default: false
+	// +agent: globalDNS.skipDelegationCheck
+	SkipDelegationCheck bool `json:"skipDelegationCheck,omitempty"`
+}
 
 // Values of [GlobalDNS.Mode].
 const (
@@ -33,32 +86,9 @@ const (
 )
 
 const (
-	globalDNSComponent = "global-dns"
 	// These limits are the agent's.
 	maxDNSZones, maxDNSZoneLength, maxDNSRate = installopt.MaxDNSZones, 180, installopt.MaxDNSRate
 )
-
-// GlobalDNS configures the authoritative DNS servers. Except for Mode, Port and
-// Annotations, its fields are those of globalDNS in the agent configuration.
-type GlobalDNS struct {
-	// Zones enables it.
-	Zones []string `json:"zones,omitempty"`
-	// Mode is how resolvers reach the servers. Empty means GlobalDNSLoadBalancer.
-	Mode string `json:"mode,omitempty"`
-	// Port is where the nodes serve the load balancer. 0 means 7953.
-	Port uint16 `json:"port,omitempty"`
-	// Annotations of the Service configure a cloud's load balancer.
-	Annotations map[string]string `json:"annotations,omitempty"`
-
-	Addresses           []string `json:"addresses,omitempty"`
-	NameServerPeers     []string `json:"nameServerPeers,omitempty"`
-	TTL                 string   `json:"ttl,omitempty"`
-	Probe               bool     `json:"probe,omitempty"`
-	ACMEDomain          string   `json:"acmeDomain,omitempty"`
-	RateLimit           int      `json:"rateLimit,omitempty"`
-	Resolvers           []string `json:"resolvers,omitempty"`
-	SkipDelegationCheck bool     `json:"skipDelegationCheck,omitempty"`
-}
 
 // IsZero keeps the disabled feature out of the stored options.
 func (g GlobalDNS) IsZero() bool { return len(g.Zones) == 0 }
@@ -78,7 +108,7 @@ func (g GlobalDNS) port() int {
 
 func (g GlobalDNS) check() error {
 	switch ttl, err := time.ParseDuration(cmp.Or(g.TTL, "0s")); {
-	case len(g.Zones) == 0 && (len(g.settings()) > 0 || g.Mode != "" || g.Port != 0 || len(g.Annotations) > 0):
+	case len(g.Zones) == 0 && jsonText(g) != "{}":
 		return errors.New("the other --global-dns-* flags require --global-dns-zone")
 	case !slices.Contains([]string{"", GlobalDNSLoadBalancer, GlobalDNSNodes}, g.Mode):
 		return fmt.Errorf("--global-dns-mode %q: want %s or %s", g.Mode, GlobalDNSLoadBalancer, GlobalDNSNodes)
@@ -134,68 +164,6 @@ func (g GlobalDNS) checkAddresses() error {
 		return fmt.Errorf("--global-dns-resolver: %w", err)
 	}
 	return nil
-}
-
-// settings returns the agents' settings that are not zero.
-func (g GlobalDNS) settings() map[string]any {
-	section := map[string]any{}
-	for key := range agentSettings("globalDNS") {
-		if v := installopt.FieldAt(g, key); !v.IsZero() && (v.Kind() != reflect.Slice || v.Len() > 0) {
-			section[key] = v.Interface()
-		}
-	}
-	return section
-}
-
-// configText is the agent's "globalDNS" section, which starts a line. It is empty
-// by default.
-func (g GlobalDNS) configText() string {
-	if len(g.Zones) == 0 {
-		return ""
-	}
-	section := g.settings()
-	if g.balanced() {
-		section["listen"] = fmt.Sprint(":", g.port())
-	}
-	return "\nglobalDNS: " + jsonText(section)
-}
-
-func (g GlobalDNS) controllerArgs() []string {
-	if len(g.Zones) == 0 {
-		return nil
-	}
-	return []string{"--global-dns-zone=" + strings.Join(g.Zones, ",")}
-}
-
-func (o *Options) globalDNSObjects() []runtime.Object {
-	if !o.GlobalDNS.balanced() {
-		return nil
-	}
-	annotations := map[string]string{awsBothProtocols: "true"}
-	maps.Copy(annotations, o.GlobalDNS.Annotations)
-	v := scope{o.Namespace}
-	return append(v.globalDNSAccess(), v.globalDNSService(o.GlobalDNS.port(), annotations))
-}
-
-// globalDNSService has no selector, because the controller writes its endpoints. Its
-// traffic policy preserves resolvers' IPs, which the rate limit needs.
-func (v scope) globalDNSService(port int, annotations map[string]string) *corev1.Service {
-	service := &corev1.Service{ObjectMeta: v.meta(watch.GlobalDNSService, globalDNSComponent), Spec: corev1.ServiceSpec{
-		Type: corev1.ServiceTypeLoadBalancer, ExternalTrafficPolicy: corev1.ServiceExternalTrafficPolicyLocal,
-		IPFamilyPolicy: new(corev1.IPFamilyPolicyPreferDualStack),
-		Ports: []corev1.ServicePort{
-			{Name: "dns-tcp", Port: 53, Protocol: corev1.ProtocolTCP, TargetPort: intstr.FromInt32(int32(port))},
-			{Name: "dns", Port: 53, Protocol: corev1.ProtocolUDP, TargetPort: intstr.FromInt32(int32(port))},
-		},
-	}}
-	service.Annotations = annotations
-	return service
-}
-
-func (v scope) globalDNSAccess() []runtime.Object {
-	const name = watch.GlobalDNSService
-	endpoints := rule("discovery.k8s.io", []string{"endpointslices"}, "create", "patch")
-	return v.grant(name, ControllerName, named(endpoints, name+"-ipv4", name+"-ipv6"))
 }
 
 // awsWarnings describes what AWS's load balancers do with the Service.

@@ -17,11 +17,11 @@ func TestIssuerOptionsAreValidated(t *testing.T) {
 		"option dir":                   func(o *Options) { o.WorkloadIdentity.CAIssuer += "?dir=/etc" },
 		"require --tls-inspection":     func(o *Options) { o.InspectionCA.Issuer = testVaultURL },
 		"--inspection-ca-issuer: want": func(o *Options) {
-			o.TLSInspection = true
+			o.TLSInspection.Enabled = true
 			o.InspectionCA.Issuer = "vault"
 		},
 		"uses that Secret itself": func(o *Options) {
-			o.TLSInspection = true
+			o.TLSInspection.Enabled = true
 			o.InspectionCA.Secret = AuthorityName
 		},
 	} {
@@ -43,7 +43,7 @@ func TestIssuersGetOnlyTheirOwnAccess(t *testing.T) {
 			t.Fatal(err)
 		}
 		text, err := yaml.Marshal(objects)
-		token := strings.Contains(string(text), vaultVolume)
+		token := strings.Contains(string(text), "vault-token")
 		role := strings.Contains(string(text), "certificaterequests")
 		if err != nil || token != (issuer == testVaultURL) || role != (issuer == testCertManagerURL) {
 			t.Errorf("%q: Vault's token %t, CertificateRequests %t, %v", issuer, token, role, err)

@@ -1,23 +1,9 @@
 package install
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
-	"net/netip"
 )
-
-// Masquerade configures SNAT of pod traffic to the node's IP in CNI mode. It
-// corresponds to "masquerade" in the agent configuration. The fields are in
-// alphabetical order, in which the Helm chart writes them.
-type Masquerade struct {
-	// BPF masquerades TCP in the datapath, which bypasses the nodes' firewalls.
-	BPF bool `json:"bpf,omitempty"`
-	// Enabled defaults to true if nil.
-	Enabled *bool `json:"enabled,omitempty"`
-	// Exclude lists destination CIDRs that have routes to pods and need no SNAT.
-	Exclude []netip.Prefix `json:"exclude,omitempty"`
-}
 
 func (o *Options) checkMasquerade() error {
 	m := o.Masquerade
@@ -37,13 +23,4 @@ func (o *Options) checkMasquerade() error {
 		}
 	}
 	return nil
-}
-
-// text is JSON, which is YAML too.
-func (m Masquerade) text() string {
-	text, err := json.Marshal(m)
-	if err != nil {
-		panic(err) // a bool and prefixes always marshal
-	}
-	return string(text)
 }
