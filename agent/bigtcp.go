@@ -24,7 +24,7 @@ type bigTCPPart struct {
 	datapath *datapathPart
 	upkeep   *upkeepPart
 
-	keeper *bigtcp.Keeper
+	keeper *bigtcp.Reconciler
 }
 
 func (p *bigTCPPart) Start(_ context.Context, r *runner) error {

@@ -25,7 +25,7 @@ type credentialsPart struct {
 
 	// keeper is nil on Kubernetes with shared credentials. Without Kubernetes, it
 	// then gets the node's first certificate when the cluster migrates.
-	keeper *nodecreds.Keeper
+	keeper *nodecreds.Renewer
 	// nodeAPI calls the controller or, without Kubernetes, the CA holder. It is
 	// nil unless it is configured.
 	nodeAPI *nodeapi.Client
@@ -51,7 +51,7 @@ func (p *credentialsPart) Close() error {
 // obtain waits for this node's first credential, if it needs one.
 func (p *credentialsPart) obtain(ctx context.Context, r *runner) (err error) {
 	c := p.cfg
-	k := &nodecreds.Keeper{
+	k := &nodecreds.Renewer{
 		Files: c.credentialFiles(), Cluster: c.Cluster.Name, Node: c.Node.Name, Claims: c.claims(), Now: p.clock.Now,
 		Log: p.log,
 	}

@@ -22,7 +22,7 @@ type externalBackendsPart struct {
 }
 
 func (p *externalBackendsPart) Start(_ context.Context, r *runner) error {
-	keeper := external.NewKeeper(external.Config{
+	keeper := external.NewSupervisor(external.Config{
 		Directory: p.node.external, Pods: p.pods.manager, HostPod: p.kubernetes.source.HostPod, Log: p.log,
 		Complete: func() bool { return p.store.channels.IsUsable(p.cfg.Cluster.ID) },
 		Probe:    host.ProbeAsForwarder, Connections: host.ForwardedConnections,

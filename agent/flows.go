@@ -122,7 +122,7 @@ func (p *flowsPart) nodes(cluster string) (nodes []fanout.Node) {
 			OtherAddress: n.OtherAddress,
 		}
 		if n.Path.Indirect() {
-			node.StandIn = n.AddressAliases()
+			node.AddressAliases = n.AddressAliases()
 		}
 		if n.Numbered() {
 			node.PodSides = n.PodSides()

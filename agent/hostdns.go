@@ -56,7 +56,7 @@ func (p *hostDNSPart) Start(ctx context.Context, r *runner) error {
 	if cfg.Build, err = l7.BuildID(); err != nil {
 		return err
 	}
-	p.services.balancer.EnableStandIns(hostdns.StandInCIDR, filepath.Join(dir, "stand-ins.json"))
+	p.services.balancer.EnableSyntheticIPs(hostdns.SyntheticCIDR, filepath.Join(dir, "stand-ins.json"))
 	manager := hostdns.New(cfg)
 	r.Go(infallible(manager.Run))
 	r.Report(api.ProblemHostDNS, manager.Problems)

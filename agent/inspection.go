@@ -18,7 +18,7 @@ type inspectionPart struct {
 	store       *storePart
 	kubernetes  *kubernetesPart
 
-	keys *inspectkeys.Keeper
+	keys *inspectkeys.Keyring
 	// secrets is nil with Kubernetes.
 	secrets *inspectkeys.Store
 }

@@ -50,7 +50,7 @@ func (p *policiesPart) Start(ctx context.Context, r *runner) error {
 		return err
 	}
 	cfg.Kernel = p.datapath.bpf.Policies()
-	cfg.Sightings = p.datapath.bpf.Sightings
+	cfg.RecentFlows = p.datapath.bpf.RecentFlows
 	cfg.HasRoutes = func() bool { return p.gatewayRows.rows.Listed() || p.gatewayRows.rows.Restored() }
 	if proxy.Runs06(ctx, p.cfg.proxyDir()) || proxy.Runs06(ctx, p.cfg.gatewayDir()) {
 		cfg.Proxies06 = p.node.info.PodSides()

@@ -30,7 +30,7 @@ func (p *realIPsPart) Start(_ context.Context, r *runner) (err error) {
 	if p.rules, err = host.NewPeerNodeRules(p.cfg.Cluster.PodCIDRs); err != nil {
 		return err
 	}
-	keeper := &realips.Keeper{
+	keeper := &realips.Reconciler{
 		Tables: p.tables, Cluster: p.cfg.Cluster.Name, Shared: p.node.claims.Shared, SetNodes: p.rules.Set,
 		SetPod: func(owner identity.ClusterID, ip netip.Addr, routed bool) error {
 			return errors.Join(p.routes.kernel.SetPod(owner, ip, routed), p.datapath.bpf.Addresses().Hold(owner, ip, routed))

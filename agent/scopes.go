@@ -26,7 +26,7 @@ type scopesPart struct {
 	node       *nodePart
 	kubernetes *kubernetesPart
 
-	keeper *exports.Keeper
+	keeper *exports.ScopeWriter
 }
 
 func (p *scopesPart) Start(_ context.Context, r *runner) error {

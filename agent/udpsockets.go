@@ -90,9 +90,9 @@ func (p *udpSocketsPart) stillServed(l datapath.LostSocket) bool {
 		Address: l.Service.Addr(), Port: l.Service.Port(), Protocol: l4.UDP,
 	})))
 	if !ok {
-		return l.Quarantined || l.Stranded // not known yet, as after a restart
+		return l.Quarantined || l.NoneInBoundary // not known yet, as after a restart
 	}
-	if l.Stranded { // It may wait for a new backend, unless its own is outside.
+	if l.NoneInBoundary { // It may wait for a new backend, unless its own is outside.
 		return !p.outside(&frontend.Object, l.Backend.Addr())
 	}
 	port := frontend.Object.ServicePort

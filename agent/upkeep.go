@@ -52,7 +52,7 @@ func (p *upkeepPart) Start(_ context.Context, r *runner) (err error) {
 		p.checks.Add(guard.Keep)
 	}
 	device := p.datapath.device
-	p.checks.Add(vxlan.NewKeeper(p.datapath.vxlan, device, p.datapath.bpf.AttachTunnel).Keep)
+	p.checks.Add(vxlan.NewReconciler(p.datapath.vxlan, device, p.datapath.bpf.AttachTunnel).Keep)
 	if self := p.nodeNumber.self(); self.Chained {
 		// Apply it now, or the first pass would count it as a repair.
 		if err := host.PrepareForProxies(device, self.HasIPv6()); err != nil {

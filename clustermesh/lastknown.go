@@ -30,9 +30,9 @@ const (
 
 const (
 	// Restoring costs as much as applying a listing, so it is a last resort. A
-	// follower waits listPatience for the listing, plus a second per listRate bytes
+	// follower waits listTimeout for the listing, plus a second per listRate bytes
 	// of journal. While etcd reports errors, it waits a fraction of that.
-	listPatience    = 5 * time.Second
+	listTimeout     = 5 * time.Second
 	listRate        = 1 << 20
 	failingFraction = 20
 	// restorePoll is how often etcd's status is checked meanwhile.
@@ -58,7 +58,7 @@ func (f *Follower) save(key string, value []byte) {
 
 // restoreDue reports whether to stop waiting for the first listing.
 func (f *Follower) restoreDue(waited time.Duration) bool {
-	patience := listPatience + time.Duration(f.Journal.Size()/listRate)*time.Second
+	patience := listTimeout + time.Duration(f.Journal.Size()/listRate)*time.Second
 	return waited >= patience || (waited >= patience/failingFraction && f.Store.Status().LastError != "")
 }
 

@@ -34,8 +34,8 @@ func TestPathChangesInPlace(t *testing.T) {
 		m.follower.applyPath(now)
 	}
 	direct := m.addressRows()
-	standIn := []string{"10.2.1.0/24 10.2.1.0", "10.2.1.0/32 10.2.1.0", "10.2.1.7/32 10.2.1.0"}
-	former := append(slices.Clip(standIn), "172.29.2.11/32 10.2.1.0")
+	substitute := []string{"10.2.1.0/24 10.2.1.0", "10.2.1.0/32 10.2.1.0", "10.2.1.7/32 10.2.1.0"}
+	former := append(slices.Clip(substitute), "172.29.2.11/32 10.2.1.0")
 
 	move(identity.PathTransit)
 	want("after leaving the direct path", former...)
@@ -47,7 +47,7 @@ func TestPathChangesInPlace(t *testing.T) {
 	m.apply(6, false, nodeEvent(one))
 	want("after another move and an update", former...)
 	m.follower.expireFormerAddresses(now.Add(formerAddressTTL))
-	want("later", standIn...)
+	want("later", substitute...)
 }
 
 func TestCheckPathFindsAddressConflicts(t *testing.T) {

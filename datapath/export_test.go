@@ -124,7 +124,7 @@ func (v *PolicyView) AdmitUncounted(link int, a netip.Addr, id policy.ID) error 
 // AssumeCPUs sizes the maps for another machine.
 func (cfg *Config) AssumeCPUs(n int) { cfg.cpus = n }
 
-// SourceHidden is the flag of policy.Sighting.Source for a proxy's or NAT's address.
+// SourceHidden is the flag of policy.Flow.Source for a proxy's or NAT's address.
 const SourceHidden = sourceHidden
 
 // TendConnections does all the work of KeepConnections once, as if later had

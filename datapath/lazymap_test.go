@@ -72,7 +72,7 @@ func TestMapsAreCreatedOnFirstUse(t *testing.T) {
 	must(t, n.dp.Policies().View().CacheAnswers())
 	must(t, n.dp.Policies().View().Admit(confined.addr(), server, []policy.ID{100}, time.Hour))
 	want("with a DNS rule", "policy_detours", "policy_named")
-	if s, err := proxy.Standing(&policy.Sighting{Pod: confined.addr(), Peer: server}); !slices.Contains(s.Peers, 100) {
+	if s, err := proxy.Standing(&policy.Flow{Pod: confined.addr(), Peer: server}); !slices.Contains(s.Peers, 100) {
 		t.Errorf("a view that is older than the map finds the peers %v: %v", s.Peers, err)
 	}
 

@@ -57,7 +57,7 @@ func (r resolver) sends(i int, port uint16) bool {
 
 // has reports whether the address is in the map, even if it has expired.
 func (r resolver) has(t *testing.T, i int) bool {
-	s, err := r.view.Standing(&policy.Sighting{Pod: r.addr(), Peer: resolved(i), Began: 1})
+	s, err := r.view.Standing(&policy.Flow{Pod: r.addr(), Peer: resolved(i), Began: 1})
 	must(t, err)
 	return slices.Contains(s.Peers, r.id)
 }

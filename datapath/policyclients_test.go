@@ -231,7 +231,7 @@ func TestHiddenClientsFailClosed(t *testing.T) {
 			set := backend.enforce(policy.Ingress, c.rules...)
 			var got, inProxy []bool
 			for _, who := range []identity.Number{client.row.Identity, identity.World, identity.Ingress} {
-				s, err := backend.node.dp.Policies().View().Standing(&policy.Sighting{
+				s, err := backend.node.dp.Policies().View().Standing(&policy.Flow{
 					Direction: policy.Ingress, Pod: backend.addr(), Peer: n.podSide(),
 					PeerIdentity: who, Source: datapath.SourceHidden,
 				})

@@ -44,7 +44,7 @@ func TestCachedAnswersKeepTheirExpiry(t *testing.T) {
 		{other, 400, 0, false},
 	} {
 		for _, a := range addresses {
-			s, err := view.Standing(&policy.Sighting{Pod: c.pod.addr(), Peer: a, Began: uint32(now.Sec) + 60*c.minutes})
+			s, err := view.Standing(&policy.Flow{Pod: c.pod.addr(), Peer: a, Began: uint32(now.Sec) + 60*c.minutes})
 			if err != nil || slices.Contains(s.Peers, c.id) != c.want {
 				t.Fatalf("%s to %s in %d minutes: peers %v, %v; want %d among them: %v",
 					c.pod.addr(), a, c.minutes, s.Peers, err, c.id, c.want)

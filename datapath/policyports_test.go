@@ -137,7 +137,7 @@ func (b *portsBed) checkPeersPods(t *testing.T) {
 				continue
 			}
 
-			s, err := backend.node.dp.Policies().View().Standing(&policy.Sighting{
+			s, err := backend.node.dp.Policies().View().Standing(&policy.Flow{
 				Direction: policy.Ingress, Pod: backend.addr(), Peer: b.peer.addr(),
 				PeerIdentity: b.peer.row.Identity, Masqueraded: true,
 			})

@@ -108,7 +108,7 @@ func (v *PolicyView) endpoint(a netip.Addr) (bpfEndpoint, bool, error) {
 // proxy. from is its source, and at the node's pod network IP that received it.
 func (v *PolicyView) Detour(
 	from netip.AddrPort, at netip.Addr, protocol policy.Protocol,
-) (s policy.Sighting, err error) {
+) (s policy.Flow, err error) {
 	ep, _, err := v.endpoint(from.Addr())
 	if err != nil {
 		return s, err
@@ -122,7 +122,7 @@ func (v *PolicyView) Detour(
 		return s, cmp.Or(err, fmt.Errorf("no policy redirected %s to the proxy", from))
 	}
 	q := d.Connection.Question
-	s = policy.Sighting{
+	s = policy.Flow{
 		Direction: policy.Direction(q.Direction), Pod: from.Addr(), Peer: bpfIpAddr(q.Peer.Address).addr(),
 		PeerIdentity: identity.Number(q.Identity), Protocol: protocol, Port: q.Port, Began: q.Began,
 	}
@@ -151,7 +151,7 @@ func (v *PolicyView) isDetoured(from, to netip.AddrPort) bool {
 // Standing looks up a connection's rule sets and matching peers, as ruleset_evaluate
 // in bpf/lib/policy_rules.h does. It fills in the identities that s lacks. If its
 // PodIdentity is identity.Host, the subject is the node's host firewall.
-func (v *PolicyView) Standing(s *policy.Sighting) (st policy.Standing, err error) {
+func (v *PolicyView) Standing(s *policy.Flow) (st policy.Standing, err error) {
 	ep, ok, err := v.endpoint(s.Pod)
 	ofNode := !ok && err == nil && s.PodIdentity == identity.Host
 	if ofNode {
@@ -192,7 +192,7 @@ func (v *PolicyView) Standing(s *policy.Sighting) (st policy.Standing, err error
 
 // externalize returns a masqueraded pod as an external client, as question_externalize
 // in bpf/lib/policy_clients.h does.
-func (v *PolicyView) externalize(s policy.Sighting) (policy.Sighting, error) {
+func (v *PolicyView) externalize(s policy.Flow) (policy.Flow, error) {
 	s.PeerIdentity = identity.World
 	s.Masqueraded = false
 	s.Claimed = false
@@ -243,7 +243,7 @@ func (v *PolicyView) SetsOf(pod netip.Addr) (policy.Standing, error) {
 func hostPrefixKey(a netip.Addr) bpfAddressKey { return toPrefixKey(netip.PrefixFrom(a, a.BitLen())) }
 
 // locate fills in a peer's identity, and reports whether that is authenticated.
-func (v *PolicyView) locate(s *policy.Sighting) (authenticated bool, err error) {
+func (v *PolicyView) locate(s *policy.Flow) (authenticated bool, err error) {
 	address, inMesh, err := v.addresses.get(hostPrefixKey(s.Peer))
 	if !inMesh && err == nil {
 		var node uint32
@@ -260,7 +260,7 @@ func (v *PolicyView) locate(s *policy.Sighting) (authenticated bool, err error) 
 	return !s.PeerIdentity.Reserved() && (encrypted || address.Kind == uint8(bpfAddressKindADDRESS_LOCAL)), err
 }
 
-func (v *PolicyView) peersOf(s *policy.Sighting, link uint32, set uint64) (peers []policy.ID, err error) {
+func (v *PolicyView) peersOf(s *policy.Flow, link uint32, set uint64) (peers []policy.ID, err error) {
 	byIdentity, known, err := v.peers.get(uint32(s.PeerIdentity))
 	if !known && err == nil {
 		byIdentity, _, err = v.peers.get(uint32(identity.Unknown))
@@ -294,7 +294,7 @@ func (v *PolicyView) peersOf(s *policy.Sighting, link uint32, set uint64) (peers
 	return peers, nil
 }
 
-// Flags of policy.Sighting.Source, as in bpf/lib/policy_rules.h.
+// Flags of policy.Flow.Source, as in bpf/lib/policy_rules.h.
 const (
 	sourceHidden     = 1 << 31
 	sourceRelayed    = 1 << 30
@@ -307,13 +307,13 @@ const (
 // The flags of a sender, as in bpf/lib/identity.h.
 const senderFlags = identity.Masqueraded | identity.Claimed
 
-func setSenderFlags(s *policy.Sighting, sender uint32) {
+func setSenderFlags(s *policy.Flow, sender uint32) {
 	s.Masqueraded = sender&identity.Masqueraded != 0
 	s.Claimed = sender&identity.Claimed != 0
 }
 
 // senderOf returns the other end's identity with its flags.
-func senderOf(s policy.Sighting) uint32 {
+func senderOf(s policy.Flow) uint32 {
 	sender := uint32(s.PeerIdentity)
 	if s.Masqueraded {
 		sender |= identity.Masqueraded
@@ -325,7 +325,7 @@ func senderOf(s policy.Sighting) uint32 {
 }
 
 // addressPeers returns the peers and the class that match the other end by address.
-func (v *PolicyView) addressPeers(s *policy.Sighting, set uint64) (peers []policy.ID, class uint64, err error) {
+func (v *PolicyView) addressPeers(s *policy.Flow, set uint64) (peers []policy.ID, class uint64, err error) {
 	id := policy.HiddenPeer(s.Peer)
 	hidden := s.Direction == policy.Ingress && (s.Source&sourceHidden != 0 || s.PeerIdentity == identity.Ingress)
 	if hidden && policy.ID(set) != policy.NoSet { // See sum_add_hidden.
@@ -345,7 +345,7 @@ func (v *PolicyView) addressPeers(s *policy.Sighting, set uint64) (peers []polic
 }
 
 // Deny records a denial in the same map as the BPF programs.
-func (v *PolicyView) Deny(s policy.Sighting, how policy.Denial) error {
+func (v *PolicyView) Deny(s policy.Flow, how policy.Denial) error {
 	key := bpfSightingKey{
 		Pod: toIP(s.Pod), Peer: toIP(s.Peer), PodIdentity: uint32(s.PodIdentity), PeerIdentity: senderOf(s),
 		Port: s.Port, Protocol: uint8(s.Protocol), Direction: uint8(s.Direction), Denial: uint32(how),
@@ -360,9 +360,9 @@ func (v *PolicyView) Deny(s policy.Sighting, how policy.Denial) error {
 }
 
 // Denials returns recent denials in no particular order.
-func (v *PolicyView) Denials() ([]policy.Seen, error) { return listSightings(&v.denials) }
+func (v *PolicyView) Denials() ([]policy.Seen, error) { return listFlows(&v.denials) }
 
-func listSightings(t *table[bpfSightingKey, bpfFlow]) (all []policy.Seen, err error) {
+func listFlows(t *table[bpfSightingKey, bpfFlow]) (all []policy.Seen, err error) {
 	start := time.Now().Add(-uptime())
 	for k, v := range t.all(&err) {
 		seen := policy.Seen{
@@ -371,7 +371,7 @@ func listSightings(t *table[bpfSightingKey, bpfFlow]) (all []policy.Seen, err er
 			PodIdentity:  identity.Number(k.PodIdentity),
 			PeerIdentity: identity.Number(k.PeerIdentity &^ senderFlags), Protocol: policy.Protocol(k.Protocol), Port: k.Port,
 		}
-		setSenderFlags(&seen.Sighting, k.PeerIdentity)
+		setSenderFlags(&seen.Flow, k.PeerIdentity)
 		all = append(all, seen)
 	}
 	if errors.Is(err, ebpf.ErrIterationAborted) {

@@ -30,9 +30,9 @@ type LostSocket struct {
 	// Displaced means that the service's split would send new connections to other
 	// clusters even if the backend were active.
 	Displaced bool
-	// Stranded means that the service has a boundary, and no backend inside it.
+	// NoneInBoundary means that the service has a boundary, and no backend inside it.
 	// Reconnect aborts such a socket.
-	Stranded bool
+	NoneInBoundary bool
 
 	cookie uint64
 	// process is the PID that connected the socket.
@@ -103,7 +103,7 @@ func (b *balancer) lostBackend(p bpfUdpPeer) (why LostSocket, lost bool) {
 	}
 	be := svc.backends[backendKey{address: p.Backend, port: toBE16(p.BackendPort)}]
 	if be == nil {
-		return LostSocket{Stranded: len(svc.backends) == 0}, len(svc.backends) > 0 || svc.excluded != ""
+		return LostSocket{NoneInBoundary: len(svc.backends) == 0}, len(svc.backends) > 0 || svc.excluded != ""
 	}
 	if svc.isActive(be) {
 		why.Displaced = !b.splits.of(svc).admits(be.value.Owner)
@@ -148,7 +148,7 @@ func (s *UDPSockets) Reconnect(lost []LostSocket) error {
 func reconnectInProcess(process int, inodes map[uint64]bool, left map[uint64]LostSocket) error {
 	var errs []error
 	err := visitSockets(process, inodes, func(fd int, cookie uint64) {
-		if l, ok := left[cookie]; !ok || l.Stranded {
+		if l, ok := left[cookie]; !ok || l.NoneInBoundary {
 			return
 		}
 		if err := reconnectSocket(fd); err != nil {

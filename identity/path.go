@@ -33,14 +33,14 @@ func (n Node) WithPath(p Path) Node {
 	}
 	n.Path = p
 	n.AddressAliased = true
-	n.Address, n.RealAddress, n.OtherAddress = n.standIn(FamilyOf(n.Address)), n.Address, netip.Addr{}
+	n.Address, n.RealAddress, n.OtherAddress = n.substituteAddress(FamilyOf(n.Address)), n.Address, netip.Addr{}
 	return n
 }
 
-// standIn returns the node's address alias. Without a pod CIDR of the family, it
+// substituteAddress returns the node's address alias. Without a pod CIDR of the family, it
 // is in the cluster's part of MeshTunnelRanges, which then has no tunnel
 // addresses of that family.
-func (n *Node) standIn(family Family) netip.Addr {
+func (n *Node) substituteAddress(family Family) netip.Addr {
 	if a := n.addressAlias(family); a.IsValid() || len(n.PodCIDRs) == 0 {
 		return a
 	}

@@ -14,9 +14,9 @@ type Timing struct {
 	// Silence is the minimum time that a node must be unresponsive on every
 	// path before it is marked suspect. Shorter partitions have no effect.
 	Silence time.Duration
-	// Patience is how long a node whose datapath responds may be missing from
+	// MissingGrace is how long a node whose datapath responds may be missing from
 	// memberlist before its agent is marked down. It allows for lost probes.
-	Patience time.Duration
+	MissingGrace time.Duration
 	// Dead is how long a node stays suspect before it is marked dead. Only the
 	// reported state changes.
 	Dead time.Duration
@@ -44,7 +44,7 @@ type Timing struct {
 // DefaultTiming returns the Timing tuned for ClusterProfile and MeshProfile.
 func DefaultTiming() Timing {
 	return Timing{
-		Silence: 1100 * time.Millisecond, Patience: 1500 * time.Millisecond, Dead: 5 * time.Second,
+		Silence: 1100 * time.Millisecond, MissingGrace: 1500 * time.Millisecond, Dead: 5 * time.Second,
 		ClusterSilence: 1500 * time.Millisecond, ClusterStart: 6 * time.Second, ClusterStale: time.Second,
 		Echoes: 4, OtherEchoes: 3,
 		Urgent: 80 * time.Millisecond, Calm: 200 * time.Millisecond, Slow: 400 * time.Millisecond,
@@ -119,7 +119,7 @@ func decideNode(f evidence, t Timing) (identity.LivenessState, string) {
 // decideAgent decides on a node that is not in its pool but whose datapath
 // responds.
 func decideAgent(f evidence, t Timing) (identity.LivenessState, string) {
-	if f.Now == identity.NodeAlive && !f.Announced && f.Missing < t.Patience {
+	if f.Now == identity.NodeAlive && !f.Announced && f.Missing < t.MissingGrace {
 		return f.Now, ""
 	}
 	if f.Announced {
@@ -185,7 +185,7 @@ func decideCluster(r reachability, t Timing) identity.ReachState {
 		return identity.Unreachable
 	case !r.Heard || r.Silence >= t.ClusterSilence:
 		return r.Now
-	case r.Members > 0 || r.Missing < 2*t.Patience+joinRTTs*r.RTT:
+	case r.Members > 0 || r.Missing < 2*t.MissingGrace+joinRTTs*r.RTT:
 		return identity.Reachable
 	}
 	return identity.ReachControlPlaneDown

@@ -39,10 +39,10 @@ type admission struct {
 	// nodes maps the nodes allowed in the pools, those of the local cluster and
 	// its peers, to their advertised IPs.
 	nodes map[identity.NodeName]netip.Addr
-	// indirect holds the clusters on an indirect path, and standIns their
-	// nodes' stand-in addresses.
-	indirect map[string]bool
-	standIns map[identity.NodeName]netip.Addr
+	// indirect holds the clusters on an indirect path, and substitutes their
+	// nodes' address aliases.
+	indirect    map[string]bool
+	substitutes map[identity.NodeName]netip.Addr
 	// addresses holds the IPs of all nodes in any etcd. Their probes are
 	// answered (probe.go).
 	addresses map[netip.Addr]bool
@@ -54,7 +54,7 @@ func (dir *directory) rebuild() {
 		nodes: make(map[identity.NodeName]netip.Addr, len(dir.all)), addresses: make(map[netip.Addr]bool, len(dir.all)),
 	}
 	a.indirect = map[string]bool{}
-	a.standIns = map[identity.NodeName]netip.Addr{}
+	a.substitutes = map[identity.NodeName]netip.Addr{}
 	for _, n := range dir.all {
 		if old, had := dir.nodes[n.NodeName()]; had && !bytes.Equal(old.GossipKey, n.GossipKey) {
 			dir.rekeyed = append(dir.rekeyed, n.NodeName())
@@ -73,7 +73,7 @@ func (dir *directory) rebuild() {
 			dir.addresses[n.Address] = true
 		}
 		if n.Path.Indirect() {
-			a.indirect[n.Cluster], a.standIns[n.NodeName()] = true, n.Address
+			a.indirect[n.Cluster], a.substitutes[n.NodeName()] = true, n.Address
 		}
 	}
 	a.nodes[dir.cfg.Self] = dir.cfg.Address

@@ -25,11 +25,11 @@ func (a *admission) locate(name identity.NodeName, advertised string) (string, e
 	if err != nil {
 		return "", err
 	}
-	standIn, ok := a.standIns[name]
+	substitute, ok := a.substitutes[name]
 	if !ok {
 		return "", fmt.Errorf("node %s is not in its cluster's etcd", name)
 	}
-	return netip.AddrPortFrom(standIn, at.Port()).String(), nil
+	return netip.AddrPortFrom(substitute, at.Port()).String(), nil
 }
 
 func (dir *directory) locate(name identity.NodeName, advertised string) (string, error) {

@@ -82,8 +82,8 @@ func (s *speakerRole) candidates(now time.Time) []identity.NodeName {
 	for _, name := range s.dir.local {
 		t := s.detector.targets[name]
 		if name != s.cfg.Self && t != nil && !t.member &&
-			now.Sub(t.missingSince) < s.cfg.Timing.Patience &&
-			now.Sub(s.pools.started) > 2*s.cfg.Timing.Patience && s.verdicts.stateOf(name) == identity.NodeAlive {
+			now.Sub(t.missingSince) < s.cfg.Timing.MissingGrace &&
+			now.Sub(s.pools.started) > 2*s.cfg.Timing.MissingGrace && s.verdicts.stateOf(name) == identity.NodeAlive {
 			names = append(names, name)
 		}
 	}

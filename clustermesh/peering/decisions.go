@@ -25,9 +25,9 @@ const (
 	repairDelay = 50 * time.Millisecond
 	// repairInterval is how soon the intents are sealed again after a change of the CA.
 	repairInterval = time.Minute
-	// intentPatience is how long the first list waits for the intents, which tell a
+	// intentTimeout is how long the first list waits for the intents, which tell a
 	// lost record from a deleted one, and a current record from a stale one.
-	intentPatience = 10 * time.Second
+	intentTimeout = 10 * time.Second
 )
 
 // Decisions keeps the scopes, disconnects and hub consent of current and former peers
@@ -101,7 +101,7 @@ func (w *accessWatch) deliver(ctx context.Context, lists chan<- records.Peers) {
 			}
 			w.memory.SetRecords(list)
 			if first && !listed {
-				patience = time.After(intentPatience)
+				patience = time.After(intentTimeout)
 			}
 			out = lists
 			first = false
@@ -147,7 +147,7 @@ func (w *accessWatch) deliver(ctx context.Context, lists chan<- records.Peers) {
 // delayedRecords names the vanished peers that etcd does have. One transaction restores a
 // record and unmarks its intent as lost, but their watches deliver in either order.
 func (w *accessWatch) delayedRecords(ctx context.Context) []string {
-	ctx, cancel := context.WithTimeout(ctx, intentPatience)
+	ctx, cancel := context.WithTimeout(ctx, intentTimeout)
 	defer cancel()
 	return slices.DeleteFunc(w.memory.Vanished(), func(peer string) bool {
 		_, err := w.Store.Get(ctx, records.PeerKey(peer))

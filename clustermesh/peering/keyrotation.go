@@ -15,10 +15,10 @@ import (
 )
 
 const (
-	// keyLockPatience is how long a rotation waits for another, or for a connect.
-	keyLockPatience = 20 * time.Second
+	// keyLockTimeout is how long a rotation waits for another, or for a connect.
+	keyLockTimeout = 20 * time.Second
 	// keyChangeTimeout limits a rotation, with that wait.
-	keyChangeTimeout = keyLockPatience + switchTimeout
+	keyChangeTimeout = keyLockTimeout + switchTimeout
 )
 
 // keyRotator changes the gossip keys of the whole mesh. It holds the locks of a merge,
@@ -131,7 +131,7 @@ func (k *keyRotator) lock(ctx context.Context) (*surveyHold, mergeplan.Mesh, err
 		h, all, err := k.survey(ctx, newMergeID())
 		// A random pause separates rotations that each got some of the locks.
 		pause := rand.N(min(200*time.Millisecond+time.Since(began), 5*time.Second))
-		if !isBusy(err) || time.Since(began) > keyLockPatience || !wait.Sleep(ctx, pause) {
+		if !isBusy(err) || time.Since(began) > keyLockTimeout || !wait.Sleep(ctx, pause) {
 			return h, all, err
 		}
 	}

@@ -34,8 +34,8 @@ import (
 // StageMerge reports the steps that concern both clusters' meshes.
 const StageMerge Stage = "merge"
 
-// mergePatience is how long a merge waits for other merges and connects.
-const mergePatience = 45 * time.Second
+// mergeTimeout is how long a merge waits for other merges and connects.
+const mergeTimeout = 45 * time.Second
 
 // merger runs this cluster's part of merges.
 type merger struct {
@@ -77,7 +77,7 @@ func (c *connect) prepareMerge(ctx context.Context) error {
 		}
 		// A random pause separates merges that each got some of the locks.
 		pause := 50*time.Millisecond + mathrand.N(min(time.Second/2+time.Since(began), 5*time.Second))
-		if !isBusy(err) || time.Since(began) > mergePatience || !wait.Sleep(ctx, pause) {
+		if !isBusy(err) || time.Since(began) > mergeTimeout || !wait.Sleep(ctx, pause) {
 			return fmt.Errorf("cannot merge with the mesh of %s, and nothing was changed: %w", c.token.Cluster, err)
 		}
 	}

@@ -71,7 +71,7 @@ func (v *server) awaitOtherMerge(ctx context.Context, req *rpc.JoinRequest) (unl
 // awaitOtherMerge is the joiner's awaitUnlocked. It also updates the joiner's
 // description, because any merge may have changed its keys and peers since preflight.
 func (c *connect) awaitOtherMerge(ctx context.Context) error {
-	_, err := awaitUnlocked(ctx, c.local.Config, c.own.MergeID, mergePatience)
+	_, err := awaitUnlocked(ctx, c.local.Config, c.own.MergeID, mergeTimeout)
 	if err != nil || len(c.own.Peers) == 0 {
 		return err
 	}

@@ -65,7 +65,7 @@ func (n *nodeTarget) fail(f func(what string) error) {
 
 func (n *nodeTarget) until(t *testing.T, what string, condition func() bool) {
 	t.Helper()
-	deadline := time.After(tabletest.Patience)
+	deadline := time.After(tabletest.Timeout)
 	for {
 		n.mu.Lock()
 		ok := condition()
@@ -76,7 +76,7 @@ func (n *nodeTarget) until(t *testing.T, what string, condition func() bool) {
 		select {
 		case <-n.changed:
 		case <-deadline:
-			t.Fatalf("%s: not so after %s", what, tabletest.Patience)
+			t.Fatalf("%s: not so after %s", what, tabletest.Timeout)
 		}
 	}
 }
@@ -169,7 +169,7 @@ func TestFailedDeletionsAreSaid(t *testing.T) {
 		t.Errorf("the problems are %q", all)
 	}
 	target.fail(func(string) error { return nil })
-	deadline := time.Now().Add(tabletest.Patience)
+	deadline := time.Now().Add(tabletest.Timeout)
 	for ; len(r.Problems()) > 0; time.Sleep(time.Millisecond) {
 		if time.Now().After(deadline) {
 			t.Fatalf("what was repaired is still said: %q", r.Problems())

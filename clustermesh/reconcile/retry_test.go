@@ -81,12 +81,12 @@ func (f *fakeTarget) Prune(
 // until waits for a condition on the target's entries.
 func (f *fakeTarget) until(t *testing.T, what string, condition func() bool) {
 	t.Helper()
-	deadline := time.After(tabletest.Patience)
+	deadline := time.After(tabletest.Timeout)
 	for !condition() {
 		select {
 		case <-f.changed:
 		case <-deadline:
-			t.Fatalf("%s: not so after %s", what, tabletest.Patience)
+			t.Fatalf("%s: not so after %s", what, tabletest.Timeout)
 		}
 	}
 }

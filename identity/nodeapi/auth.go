@@ -42,17 +42,17 @@ type auth struct {
 	reserved   limiters[netip.Addr]
 
 	mu       sync.Mutex
-	reviewed map[[sha256.Size]byte]verdict
+	reviewed map[[sha256.Size]byte]tokenReview
 }
 
-type verdict struct {
+type tokenReview struct {
 	node  string
 	until time.Time
 }
 
 func newAuth(review Authenticator, validFor time.Duration) *auth {
 	return &auth{
-		review: review, validFor: validFor, reviewed: map[[sha256.Size]byte]verdict{},
+		review: review, validFor: validFor, reviewed: map[[sha256.Size]byte]tokenReview{},
 		nodes:      limiters[string]{rate: callsPerSecond, burst: callBurst},
 		sources:    limiters[netip.Addr]{rate: reviewsPerSecond, burst: reviewBurst},
 		allSources: rate.NewLimiter(allReviewsPerSecond, allReviewsBurst),
@@ -173,7 +173,7 @@ func (a *auth) remember(key [sha256.Size]byte, node string) {
 	if len(a.reviewed) >= maxEntries {
 		clear(a.reviewed)
 	}
-	a.reviewed[key] = verdict{node, time.Now().Add(a.validFor)}
+	a.reviewed[key] = tokenReview{node, time.Now().Add(a.validFor)}
 }
 
 // limiters holds a token bucket per key.

@@ -28,9 +28,9 @@ import (
 // Name is the plugin's binary name and its type in a network configuration.
 const Name = "causeway-cni"
 
-// DefaultPatience is how long the plugin retries transient failures, such as an
+// DefaultRetryTimeout is how long the plugin retries transient failures, such as an
 // agent that is still starting or pod labels that have not arrived.
-const DefaultPatience = 20 * time.Second
+const DefaultRetryTimeout = 20 * time.Second
 
 // retryInterval is the delay between attempts.
 const retryInterval = 200 * time.Millisecond
@@ -50,8 +50,8 @@ type Interface struct {
 type Plugin struct {
 	// Version is the binary's version, for logging.
 	Version string
-	// Patience is the retry timeout. See DefaultPatience.
-	Patience time.Duration
+	// RetryTimeout is the retry timeout. See DefaultRetryTimeout.
+	RetryTimeout time.Duration
 	// Look returns an interface in the network namespace at the path netns. The
 	// error wraps fs.ErrNotExist if either does not exist.
 	Look func(netns, name string) (Interface, error)
@@ -98,7 +98,7 @@ type call struct {
 	held bool
 }
 
-// handle decodes the configuration, runs do with the Patience timeout, and logs
+// handle decodes the configuration, runs do within RetryTimeout, and logs
 // the outcome.
 func (p *Plugin) handle(verb string, args *skel.CmdArgs, do func(context.Context, *call) error) error {
 	conf, err := decodeConfig(args.StdinData)
@@ -113,7 +113,7 @@ func (p *Plugin) handle(verb string, args *skel.CmdArgs, do func(context.Context
 		"version", p.Version)
 	client := api.NewClient(conf.Socket)
 	defer client.Close()
-	ctx, cancel := context.WithTimeout(context.Background(), p.Patience)
+	ctx, cancel := context.WithTimeout(context.Background(), p.RetryTimeout)
 	defer cancel()
 	began := time.Now()
 	err = do(ctx, &call{CmdArgs: args, conf: conf, client: client, log: log})

@@ -91,7 +91,7 @@ func TestAnAgentThatDoesNotAnswer(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	p := &Plugin{Patience: 50 * time.Millisecond, Remove: func(string, string) error {
+	p := &Plugin{RetryTimeout: 50 * time.Millisecond, Remove: func(string, string) error {
 		t.Error("the plugin removed a link of a pod whose agent may be alive")
 		return nil
 	}}

@@ -15,9 +15,9 @@ import (
 // contentsInterval is how long a changed password may take to apply without the gateway.
 const contentsInterval = 5 * time.Second
 
-// contentsPatience is how long a refresh may hold up the other tasks, and contentsRetry the
+// contentsTimeout is how long a refresh may hold up the other tasks, and contentsRetry the
 // delay after a failed first read.
-const contentsPatience, contentsRetry = 2 * time.Second, 500 * time.Millisecond
+const contentsTimeout, contentsRetry = 2 * time.Second, 500 * time.Millisecond
 
 // contents gives the translator the Secrets and ConfigMaps that access controls refer to. Without
 // the gateway, the controller may get those by name, but neither list nor watch them.
@@ -51,7 +51,7 @@ func (c *contents) fetch(ctx context.Context) {
 
 // refresh reads all again, and forgets those that nothing refers to.
 func (c *contents) refresh(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, contentsPatience)
+	ctx, cancel := context.WithTimeout(ctx, contentsTimeout)
 	defer cancel()
 
 	used := c.translator.UsedContents()

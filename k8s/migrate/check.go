@@ -47,7 +47,7 @@ type check struct {
 	objects map[routing.ID]*object
 	// variants has the objects with the ID of another one.
 	variants []*object
-	standIns standIns
+	dummies  dummyValues
 	// unread is set if some files that could hold settings were not read.
 	fromFiles, unread bool
 	// inputNotes are those about the files, and settingsCommand prints the settings in effect.
@@ -230,5 +230,5 @@ func (c *check) conclude() {
 		}
 	}
 
-	c.rewrite(c.standIns.restorer())
+	c.rewrite(c.dummies.restorer())
 }

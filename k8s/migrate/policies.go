@@ -29,7 +29,7 @@ func checkPolicies(c *check) {
 	pc := policyCheck{check: c, addresses: c.findAddresses()}
 	clusterName := c.cilium.Get("cluster-name")
 	if placeholder.In(clusterName) {
-		clusterName = c.standIn(nameShape, clusterName)
+		clusterName = c.dummyValue(nameShape, clusterName)
 	}
 
 	for _, o := range c.all(policy.KindNetworkPolicy, policy.KindClusterNetworkPolicy, policy.KindCilium, policy.KindCiliumClusterwide) {

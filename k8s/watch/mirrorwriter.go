@@ -21,9 +21,9 @@ import (
 // MirrorService is the node API's service for [MirrorGuard].
 const MirrorService = "causeway.mirror.v1.Objects"
 
-// controllerPatience is how long the controller may be unavailable before an agent
+// controllerTimeout is how long the controller may be unavailable before an agent
 // tries its own permissions. It has them while the installation changes.
-const controllerPatience = 3 * time.Second
+const controllerTimeout = 3 * time.Second
 
 // writeRequest applies an object, or deletes it if Object is empty.
 type writeRequest struct {
@@ -109,7 +109,7 @@ func (w *mirrorWriter) write(ctx context.Context, r writeRequest) ([]byte, error
 	if w.failingSince.IsZero() {
 		w.failingSince = time.Now()
 	}
-	if time.Since(w.failingSince) > controllerPatience {
+	if time.Since(w.failingSince) > controllerTimeout {
 		if body, err := r.execute(ctx, w.direct); !apierrors.IsForbidden(err) {
 			return body, err
 		}

@@ -39,9 +39,9 @@ type Config struct {
 	// Changed, if set, is called with each new copy or state, one call at a time. It must
 	// not call the Set.
 	Changed func(Copy, standing.State)
-	// Patience, if set, returns how long to leave the write-back of a copy to a node that
+	// WriteBackDelay, if set, returns how long to leave the write-back of a copy to a node that
 	// may have a newer one.
-	Patience func(Copy) time.Duration
+	WriteBackDelay func(Copy) time.Duration
 	// Now dates decisions. The default is time.Now.
 	Now func() time.Time
 	// Log is needed only by Run.
@@ -57,8 +57,8 @@ type Set struct {
 	state standing.State
 	// expected is true if an earlier process had a copy, which is gone.
 	expected bool
-	// stranded is true if etcd has been read since, and has no copy either.
-	stranded bool
+	// bothCopiesLost is true if etcd has been read since, and has no copy either.
+	bothCopiesLost bool
 	// failure is why etcd rejects the write-back.
 	failure error
 }
@@ -86,11 +86,11 @@ func (s *Set) Expect() {
 	s.expected = true
 }
 
-// Stranded reports whether the state is unknown although etcd has been read. See Expect.
-func (s *Set) Stranded() bool {
+// BothCopiesLost reports whether the state is unknown although etcd has been read. See Expect.
+func (s *Set) BothCopiesLost() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.stranded
+	return s.bothCopiesLost
 }
 
 // Current returns this process's copy.
@@ -117,8 +117,8 @@ func (s *Set) absorb(etcd *stored) (merged Copy, behind bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	merged = s.known.Merge(etcd.copy(s.known))
-	s.stranded = s.expected && !etcd.exists()
-	if s.stranded {
+	s.bothCopiesLost = s.expected && !etcd.exists()
+	if s.bothCopiesLost {
 		return merged, false
 	}
 	s.expected = false
@@ -190,8 +190,8 @@ func (s *Set) Failure() error {
 
 func (s *Set) delay(c Copy) time.Duration {
 	delay := writeBackDelay + rand.N(writeBackDelay)
-	if s.cfg.Patience != nil {
-		delay += s.cfg.Patience(c)
+	if s.cfg.WriteBackDelay != nil {
+		delay += s.cfg.WriteBackDelay(c)
 	}
 	return delay
 }

@@ -173,7 +173,7 @@ func TestUnstampedSetsOpen(t *testing.T) {
 func TestLostCopyTrustsNoEmptyEtcd(t *testing.T) {
 	onEtcd(t, func(t *testing.T, etcd *fake.Memory) {
 		n := start(t, etcd, (*Set).Expect)
-		if _, state := n.Current(); state != standing.Unknown || !n.Stranded() {
+		if _, state := n.Current(); state != standing.Unknown || !n.BothCopiesLost() {
 			t.Errorf("the state is %s", state)
 		}
 

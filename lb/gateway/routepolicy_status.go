@@ -19,8 +19,8 @@ import (
 // listener or Service. The part is "SECTION/FIELD", and the section may be empty.
 var overrides = newTopic[struct{}]("overridden settings")
 
-// verdict is what came of a policy at one target. Each field is a condition's cause.
-type verdict struct {
+// targetStatus is what came of a policy at one target. Each field is a condition's cause.
+type targetStatus struct {
 	rejected, closed, ignored, conflict, overridden, bypass *problem
 	// guardsService is set if the target is a Service that the policy restricts.
 	guardsService bool
@@ -36,7 +36,7 @@ func reportRoutePolicy(r *run, id routing.ID) {
 	has := o.Status.Ancestors
 	summary := p.verdict()
 	var want []gatewayv1.PolicyAncestorStatus
-	report := func(ancestor routing.ID, section string, v verdict) {
+	report := func(ancestor routing.ID, section string, v targetStatus) {
 		s := gatewayv1.PolicyAncestorStatus{AncestorRef: ancestorRef(ancestor), ControllerName: ControllerName}
 		if section != "" {
 			s.AncestorRef.SectionName = new(gatewayv1.SectionName(section))
@@ -74,8 +74,8 @@ func reportRoutePolicy(r *run, id routing.ID) {
 }
 
 // verdict returns what holds at every target.
-func (p resolvedPolicy) verdict() verdict {
-	v := verdict{rejected: p.closed}
+func (p resolvedPolicy) verdict() targetStatus {
+	v := targetStatus{rejected: p.closed}
 	if len(p.ignored) > 0 {
 		v.ignored = problemf(gatewayv1.PolicyReasonInvalid, "ignored: %s", strings.Join(p.ignored, "; "))
 	}
@@ -86,14 +86,14 @@ func (p resolvedPolicy) verdict() verdict {
 }
 
 // closing adds that the target rejects requests, if there is a reason.
-func (v verdict) closing(why *problem) verdict {
+func (v targetStatus) closing(why *problem) targetStatus {
 	if why != nil {
 		v.closed = problemf(reasonClosed, "requests are rejected until this is fixed: %s", why.message)
 	}
 	return v
 }
 
-func (p resolvedPolicy) verdictAt(r *run, t policyTarget) verdict {
+func (p resolvedPolicy) verdictAt(r *run, t policyTarget) targetStatus {
 	v := p.verdict()
 	state, served := targetStates.one(r, t.id, "")
 	switch {
@@ -145,7 +145,7 @@ func (s targetState) closedIn(section string) string {
 }
 
 // withConflicts adds the settings that other policies win.
-func (p resolvedPolicy) withConflicts(r *run, v verdict, t policyTarget, set *policySet) verdict {
+func (p resolvedPolicy) withConflicts(r *run, v targetStatus, t policyTarget, set *policySet) targetStatus {
 	var lost, replaced []string
 	for _, s := range p.settings {
 		if s.field == fieldMaxBodySize {
@@ -177,15 +177,15 @@ func (p resolvedPolicy) withConflicts(r *run, v verdict, t policyTarget, set *po
 }
 
 // and returns the first problem of each sort.
-func (v verdict) and(w verdict) verdict {
-	return verdict{
+func (v targetStatus) and(w targetStatus) targetStatus {
+	return targetStatus{
 		cmp.Or(v.rejected, w.rejected), cmp.Or(v.closed, w.closed), cmp.Or(v.ignored, w.ignored),
 		cmp.Or(v.conflict, w.conflict), cmp.Or(v.overridden, w.overridden), cmp.Or(v.bypass, w.bypass),
 		v.guardsService || w.guardsService,
 	}
 }
 
-func (v verdict) conditions(unresolved *problem) []metav1.Condition {
+func (v targetStatus) conditions(unresolved *problem) []metav1.Condition {
 	all := []metav1.Condition{outcome(accepted, v.rejected), outcome(resolvedRefs, unresolved)}
 	raise := func(kind string, p *problem) {
 		if p != nil {

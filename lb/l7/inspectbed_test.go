@@ -78,18 +78,18 @@ func newInspector(t *testing.T) *inspector {
 	return in
 }
 
-func (in *inspector) Detour(netip.AddrPort, netip.Addr, policy.Protocol) (policy.Sighting, error) {
+func (in *inspector) Detour(netip.AddrPort, netip.Addr, policy.Protocol) (policy.Flow, error) {
 	loopback := netip.MustParseAddr("127.0.0.1")
-	return policy.Sighting{Direction: in.direction, Pod: loopback, Peer: loopback, Protocol: policy.TCP, Port: 443}, nil
+	return policy.Flow{Direction: in.direction, Pod: loopback, Peer: loopback, Protocol: policy.TCP, Port: 443}, nil
 }
 
-func (in *inspector) Standing(*policy.Sighting) (policy.Standing, error) {
+func (in *inspector) Standing(*policy.Flow) (policy.Standing, error) {
 	set := cmp.Or(in.set.Load(), new(policy.Set))
 	return policy.Standing{Set: set.ID, Peers: slices.Collect(maps.Keys(set.Names))}, nil
 }
 
 func (*inspector) Admit(_, _ netip.Addr, _ []policy.ID, _ time.Duration) error { return nil }
-func (*inspector) Deny(policy.Sighting, policy.Denial) error                   { return nil }
+func (*inspector) Deny(policy.Flow, policy.Denial) error                       { return nil }
 
 func (in *inspector) Secret(_ context.Context, _, name string) (map[string][]byte, error) {
 	if in.secrets[name] == nil {

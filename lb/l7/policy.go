@@ -46,7 +46,7 @@ func (p *proxy) serveRedirected(c *connection) connState {
 	peer := c.client.Address
 	pass := p.gate.Detour(peer, client.Frontend.Addr(), policy.TCP)
 	verdict := pass.Verdict(peer)
-	client.Original = new(verdict.Sighting)
+	client.Original = new(verdict.Flow)
 	if verdict.Direction == policy.Ingress {
 		client.Address = netip.AddrPortFrom(verdict.Peer, 0)
 	}

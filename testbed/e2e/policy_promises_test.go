@@ -39,7 +39,7 @@ func TestPolicyPropagation(t *testing.T) {
 			b.must(err)
 			defer maps.Close()
 			sets = append(sets, func() policy.ID {
-				s, err := maps.Standing(&policy.Sighting{Pod: pod.v4, Peer: pod.v4})
+				s, err := maps.Standing(&policy.Flow{Pod: pod.v4, Peer: pod.v4})
 				b.must(err)
 				return s.Set
 			})

@@ -59,7 +59,7 @@ func startUpkeep(t *testing.T) (*upkeepNode, func()) {
 		return err
 	}
 	n.upkeep.Add(underlay.KeepUnderlay(tunneltest.Self, index, mtu))
-	n.upkeep.Add(vxlan.NewKeeper(cfg, n.device, attach).Keep)
+	n.upkeep.Add(vxlan.NewReconciler(cfg, n.device, attach).Keep)
 	n.upkeep.Add(n.routes.Keep)
 	n.upkeep.Add(n.local.Keep)
 	ctx, cancel := context.WithCancel(context.Background())

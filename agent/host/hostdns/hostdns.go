@@ -32,9 +32,9 @@ var (
 	link4 = netip.AddrFrom4([4]byte{169, 254, 1, 53})
 	link6 = netip.MustParseAddr("fdca:5ffd::53")
 
-	// StandInCIDR has the IPs of Services whose cluster IPs a host cannot use. No
+	// SyntheticCIDR has the IPs of Services whose cluster IPs a host cannot use. No
 	// node's tunnel address is in it, because its pod CIDR would be in 127.0.0.0/8.
-	StandInCIDR = netip.MustParsePrefix("247.240.0.0/12")
+	SyntheticCIDR = netip.MustParsePrefix("247.240.0.0/12")
 )
 
 // Config holds the settings and dependencies of a Manager.

@@ -55,7 +55,7 @@ func serve(t *testing.T, handler dns.Handler) netip.AddrPort {
 // ask returns the sorted answers to "TYPE NAME", or else the response code.
 func ask(server netip.AddrPort, question string) string {
 	kind, name, _ := strings.Cut(question, " ")
-	m, _, err := (&dns.Client{Timeout: tabletest.Patience}).Exchange(new(dns.Msg).SetQuestion(name+".", dns.StringToType[kind]), server.String())
+	m, _, err := (&dns.Client{Timeout: tabletest.Timeout}).Exchange(new(dns.Msg).SetQuestion(name+".", dns.StringToType[kind]), server.String())
 	if err != nil {
 		return err.Error()
 	}
@@ -94,7 +94,7 @@ func (h *testHost) startAgent() (stop func()) {
 		}
 		return ""
 	}, table.NewRefusals())
-	deriver.EnableStandIns(StandInCIDR, h.file)
+	deriver.EnableSyntheticIPs(SyntheticCIDR, h.file)
 	background(h.T, deriver.Run)
 	cfg := Config{Tables: h.tables, View: deriver.View, Complete: h.complete.Load}
 	current := map[lb.Name]bool{}
@@ -103,11 +103,13 @@ func (h *testHost) startAgent() (stop func()) {
 	})
 }
 
-func (h *testHost) declare(all ...lb.Service) { tabletest.Put(h.T, h.tables, h.tables.Services, all...) }
+func (h *testHost) declare(all ...lb.Service) {
+	tabletest.Put(h.T, h.tables, h.tables.Services, all...)
+}
 
 func (h *testHost) await(question string, want any) {
 	h.Helper()
-	ctx, cancel := context.WithTimeout(h.Context(), tabletest.Patience)
+	ctx, cancel := context.WithTimeout(h.Context(), tabletest.Timeout)
 	defer cancel()
 	for ask(h.at, question) != fmt.Sprint(want) {
 		if !wait.Sleep(ctx, 10*time.Millisecond) {
@@ -179,7 +181,7 @@ func TestStandInsSurviveARestart(t *testing.T) {
 	var ip netip.Addr
 	for seen := map[netip.Addr]string{}; first == ""; seen[ip] = second {
 		second = fmt.Sprint("s", len(seen))
-		ip, _ = lb.AllocateClusterIP(StandInCIDR, lb.Name{Namespace: "default", Name: second}, func(netip.Addr) bool { return false })
+		ip, _ = lb.AllocateClusterIP(SyntheticCIDR, lb.Name{Namespace: "default", Name: second}, func(netip.Addr) bool { return false })
 		first = seen[ip]
 	}
 	h := newHost(t)

@@ -44,7 +44,7 @@ func recordOf(name lb.Name, view lb.ServiceView, frontends []lb.Frontend) record
 		var usable []lb.Frontend
 		for _, f := range frontends {
 			has := func(s lb.Service) bool { return slices.Contains(s.ClusterIPs, f.Address) }
-			if lb.FamilyOf(f.Address) == family && (StandInCIDR.Contains(f.Address) || slices.ContainsFunc(declared, has)) {
+			if lb.FamilyOf(f.Address) == family && (SyntheticCIDR.Contains(f.Address) || slices.ContainsFunc(declared, has)) {
 				usable = append(usable, f)
 			}
 		}

@@ -180,7 +180,7 @@ func enroll(ctx context.Context, cfg *agent.Config, token string, server, addres
 	e := &enrollment{Machine: machineOf(cfg.Cluster.Name, server.String()), cfg: cfg}
 	e.Token = token
 	e.source, _ = sourceFor(ctx, "udp", e.Endpoints[0]) // Without a route, the request fails.
-	k := &nodecreds.Keeper{
+	k := &nodecreds.Renewer{
 		Files: credentials, Cluster: cfg.Cluster.Name, Node: cfg.Node.Name, Issuer: e,
 		Claims: nodecreds.Claims{Addresses: []netip.Addr{address}, PodCIDRs: cfg.Node.PodCIDRs},
 		Now:    time.Now, Log: slog.New(slog.DiscardHandler),

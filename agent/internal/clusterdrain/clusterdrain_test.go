@@ -95,7 +95,7 @@ func TestDrainLastsUntilItIsUndone(t *testing.T) {
 		store.Wipe()
 		synctest.Wait()
 		announce()
-		time.Sleep(patience + time.Second)
+		time.Sleep(lostDrainDelay + time.Second)
 		joined := newDrainer(t, store, filepath.Join(t.TempDir(), "drain"))
 		follow(t, joined.Tables, store, east)
 		if !drained(joined.Tables) || !drained(peer) {
@@ -110,7 +110,7 @@ func TestDrainLastsUntilItIsUndone(t *testing.T) {
 		absent := newDrainer(t, store, stale)
 		follow(t, absent.Tables, store, east)
 		tabletest.Run(t, absent.Run)
-		time.Sleep(2 * patience)
+		time.Sleep(2 * lostDrainDelay)
 		if drained(absent.Tables) || drained(peer) {
 			t.Error("a node that missed the undrain keeps the cluster drained")
 		}
@@ -166,7 +166,7 @@ func TestUndoneDrainSurvivesALossOfEtcd(t *testing.T) {
 						t.Fatalf("drained on the current node: %v, the stale one: %v, in the peer: %v",
 							drained(current.Tables), drained(stale.Tables), drained(peer))
 					}
-					time.Sleep(patience)
+					time.Sleep(lostDrainDelay)
 				}
 			})
 		})

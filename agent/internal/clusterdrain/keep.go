@@ -14,9 +14,9 @@ import (
 // The drain is a durable set with one entry, whose version is its Since. Peers read
 // that entry, so it has no stamp.
 
-// patience is how long a lost drain waits before it is written back, so that a node that
+// lostDrainDelay is how long a lost drain waits before it is written back, so that a node that
 // knows of its undoing comes first. Followers keep a lost entry for at least 30 s.
-const patience = 10 * time.Second
+const lostDrainDelay = 10 * time.Second
 
 // Restore puts the drain that the previous agent saw into the table, so that it
 // applies before etcd responds. Call it first, and before the followers start.
@@ -26,7 +26,7 @@ func (d *Drainer) Restore() error {
 	}
 	d.decisions = durable.New(durable.Config{
 		Prefix: d.key(), Valid: func(key string) bool { return key == "" }, VersionOf: d.versionOf,
-		Store: d.Store, Changed: d.save, Patience: d.patience, Log: d.Log,
+		Store: d.Store, Changed: d.save, WriteBackDelay: d.writeBackDelay, Log: d.Log,
 	})
 
 	var drain identity.Drain
@@ -83,9 +83,9 @@ func (d *Drainer) versionOf(value []byte) int64 {
 	return drain.Since.UnixMicro()
 }
 
-func (d *Drainer) patience(c durable.Copy) time.Duration {
+func (d *Drainer) writeBackDelay(c durable.Copy) time.Duration {
 	if d.decode(c).Drained {
-		return patience
+		return lostDrainDelay
 	}
 	return 0
 }

@@ -209,7 +209,7 @@ func TestFirstNamesAwaitPeers(t *testing.T) {
 		if f.tryOpen(&o, now.Add(2*peersDelay)) || o.open {
 			t.Error("the names are served before west is reachable")
 		}
-		if late := o; !f.tryOpen(&late, now.Add(fedPatience)) {
+		if late := o; !f.tryOpen(&late, now.Add(fedTimeout)) {
 			t.Error("a dead peer withholds the names for good")
 		}
 		tabletest.Put(t, cfg.Tables, cfg.Tables.Reaches, identity.Reach{Cluster: "west", State: identity.Reachable})

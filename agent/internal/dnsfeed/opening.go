@@ -48,6 +48,6 @@ func (f *Feed) tryOpen(o *opening, now time.Time) bool {
 		known = known && p.reachable
 	}
 	waited := now.Sub(o.namedAt)
-	o.open = (known && waited >= peersDelay) || waited >= fedPatience
+	o.open = (known && waited >= peersDelay) || waited >= fedTimeout
 	return o.open
 }

@@ -25,9 +25,9 @@ const (
 	// pollInterval is how often a state without notifications is checked.
 	pollInterval = 50 * time.Millisecond
 	// Once the local cluster's rows are known, the first update waits this long for
-	// the peers': fedPatience if the server answers meanwhile, and else unfedPatience.
-	fedPatience   = 15 * time.Second
-	unfedPatience = 3 * time.Second
+	// the peers': fedTimeout if the server answers meanwhile, and else unfedTimeout.
+	fedTimeout   = 15 * time.Second
+	unfedTimeout = 3 * time.Second
 )
 
 // errOutdated means that a server must be replaced now.
@@ -125,12 +125,12 @@ func (f *Feed) donePeers(synced bool) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.inherited != nil {
-		return synced || time.Since(f.syncedAt) >= fedPatience
+		return synced || time.Since(f.syncedAt) >= fedTimeout
 	}
 	for _, p := range f.peers {
 		synced = synced && p.judged
 	}
-	return synced || time.Since(f.syncedAt) >= unfedPatience
+	return synced || time.Since(f.syncedAt) >= unfedTimeout
 }
 
 // send writes all records, and then each change. Changes accumulate while the

@@ -2,7 +2,7 @@
 // the addresses of manual EndpointSlices, and host-network pods.
 //
 // A few nodes run a forwarder for each, and announce it in their address entries. A
-// [Keeper] decides which forwarders this node runs. A [Directory] decides what may be
+// [Supervisor] decides which forwarders this node runs. A [Directory] decides what may be
 // forwarded to, and which forwarders peers get. Neither writes to etcd.
 package external
 
@@ -42,7 +42,7 @@ type Directory struct {
 
 	mu      sync.Mutex
 	changed chan struct{}
-	// externalIPs has those of this cluster's Services. The Keeper maintains it.
+	// externalIPs has those of this cluster's Services. The Supervisor maintains it.
 	externalIPs map[lb.Name][]netip.Addr
 }
 

@@ -48,7 +48,7 @@ func write[T any](t *table.Tables, rows table.Table[T], row T, gone bool) {
 	}
 }
 
-// fakeCluster runs a Keeper per node, without a kernel or a network.
+// fakeCluster runs a Supervisor per node, without a kernel or a network.
 type fakeCluster struct {
 	nodes []*fakeNode
 	mu    sync.Mutex
@@ -95,7 +95,7 @@ func newCluster(t *testing.T, nodes int, allowed string) *fakeCluster {
 			}, false)
 		}
 		write(n.Tables, n.Tables.Services, lb.Service{Cluster: "east", Name: db, Shared: true, ExternalIPs: []netip.Addr{ip("10.0.0.201")}}, false)
-		k := NewKeeper(Config{
+		k := NewSupervisor(Config{
 			Directory: n.Directory, Pods: n, Complete: func() bool { return true }, Log: slog.New(slog.DiscardHandler),
 			HostPod: hostPod, Probe: n.probe,
 			Connections: func(identity.Endpoint) (open int, _ error) {

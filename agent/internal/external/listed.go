@@ -24,7 +24,7 @@ const maxListed = 256
 type listing struct {
 	dir    *Directory
 	shared map[lb.Name]bool
-	// mu guards writes to backends, and reads outside Keeper.Run.
+	// mu guards writes to backends, and reads outside Supervisor.Run.
 	mu       sync.Mutex
 	backends map[lb.Name]map[string]lb.Backend
 	changed  bool

@@ -59,9 +59,9 @@ type Node struct {
 	// Endpoint is its peering API. OtherAddress is its IP in the other family.
 	Endpoint     netip.AddrPort
 	OtherAddress netip.Addr
-	// StandIn maps its IP to the one used here, if its cluster is on an indirect
+	// AddressAliases maps its IP to the one used here, if its cluster is on an indirect
 	// path. Such a node is never asked at Endpoint.
-	StandIn identity.Aliases
+	AddressAliases identity.Aliases
 	// PodSides are its IPs on the pod network, if no pod CIDR contains them.
 	PodSides []netip.Addr
 	// Down is why the node is known not to respond, or empty.
@@ -139,7 +139,7 @@ func (m *Mesh) peerQuery(p records.Peer) func(context.Context, request, func(mes
 
 		aliases := slices.Clone(p.Aliases)
 		for _, n := range nodes {
-			aliases = append(aliases, n.StandIn...)
+			aliases = append(aliases, n.AddressAliases...)
 		}
 		v, err := newValidator(req, aliases, m.owner(m.cfg.Cluster()), m.owner(p.Cluster), yield)
 		if err != nil {

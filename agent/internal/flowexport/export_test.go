@@ -60,7 +60,7 @@ func start(t *testing.T, cfg Config) *running {
 	if err != nil {
 		t.Fatal(err)
 	}
-	e.flushTime = tabletest.Patience
+	e.flushTime = tabletest.Timeout
 	ctx, cancel := context.WithCancel(context.Background())
 	var done sync.WaitGroup
 	done.Go(func() { e.Run(ctx) })

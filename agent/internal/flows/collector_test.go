@@ -44,7 +44,7 @@ type fakePolicies struct {
 
 func (p *fakePolicies) Changed() time.Time { return p.changed }
 
-func (p *fakePolicies) Deciding(s policy.Sighting, denial policy.Denial, names []string, _ time.Time) []policy.Ref {
+func (p *fakePolicies) Deciding(s policy.Flow, denial policy.Denial, names []string, _ time.Time) []policy.Ref {
 	p.calls++
 	return []policy.Ref{{Name: fmt.Sprintf("%s-%d-%d-%d-%d%s", s.Direction, s.PodIdentity, s.PeerIdentity, s.Port,
 		denial, strings.Join(names, ""))}}

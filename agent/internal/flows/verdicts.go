@@ -11,7 +11,7 @@ import (
 
 // Policies names the policies behind a verdict. See policies.Policies.
 type Policies interface {
-	Deciding(s policy.Sighting, denial policy.Denial, names []string, at time.Time) []policy.Ref
+	Deciding(s policy.Flow, denial policy.Denial, names []string, at time.Time) []policy.Ref
 	Changed() time.Time
 }
 
@@ -40,7 +40,7 @@ type verdicts struct {
 }
 
 type verdictKey struct {
-	policy.Sighting
+	policy.Flow
 	denial policy.Denial
 	// names is the destination if it has DNS names.
 	names *flow.Who
@@ -70,11 +70,11 @@ func (v *verdicts) deciding(r *flow.Record, to flow.End, protocol policy.Protoco
 	if r.Direction == flow.Ingress {
 		pod, peer, direction = peer, pod, policy.Ingress
 	}
-	s := policy.Sighting{
+	s := policy.Flow{
 		Direction: direction, Pod: pod.IP, PodIdentity: pod.Identity, Peer: peer.IP, PeerIdentity: peer.Identity,
 		Protocol: protocol, Port: to.Port,
 	}
-	key := verdictKey{Sighting: s, denial: denial, stale: r.Time.Before(v.changed)}
+	key := verdictKey{Flow: s, denial: denial, stale: r.Time.Before(v.changed)}
 	if len(to.Names) > 0 {
 		key.names = to.Who
 	}

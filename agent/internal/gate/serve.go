@@ -24,8 +24,8 @@ const (
 	maxListed = 5
 )
 
-// standIn serves the local API of an agent that has not started.
-type standIn struct {
+// fallbackServer serves the local API of an agent that has not started.
+type fallbackServer struct {
 	*Gate
 	// state says why, as a sentence about the agent.
 	state func() string
@@ -39,7 +39,7 @@ type standIn struct {
 // handles the CNI plugin's requests, and responds to all others with state. It
 // closes listener.
 func (g *Gate) Serve(ctx context.Context, listener net.Listener, state func() string) {
-	s := &standIn{Gate: g, state: state, started: map[string]bool{}, waiting: map[string]bool{}}
+	s := &fallbackServer{Gate: g, state: state, started: map[string]bool{}, waiting: map[string]bool{}}
 	mux := http.NewServeMux()
 	mux.HandleFunc("POST "+api.PathEndpoints, s.add)
 	for _, path := range []string{api.PathEndpoints, api.PathCNI} { // DEL, CHECK, GC and STATUS
@@ -69,7 +69,7 @@ func (g *Gate) Serve(ctx context.Context, listener net.Listener, state func() st
 	serving.Wait()
 }
 
-func (s *standIn) add(w http.ResponseWriter, r *http.Request) {
+func (s *fallbackServer) add(w http.ResponseWriter, r *http.Request) {
 	var req api.EndpointRequest
 	if err := api.Decode(r, &req); err != nil {
 		api.Answer(w, nil, err)
@@ -91,7 +91,7 @@ func (s *standIn) add(w http.ResponseWriter, r *http.Request) {
 		errors.Join(err, s.setMarker(false)), s.state()))
 }
 
-func (s *standIn) status() string {
+func (s *fallbackServer) status() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.state() + listPods("pods that started unattached", s.started) +

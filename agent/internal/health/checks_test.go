@@ -69,7 +69,7 @@ func (l checkListener) Close() error {
 // await waits until the port is open or closed, and returns its real address.
 func (p *checkPorts) await(t *testing.T, port uint16, open bool) string {
 	t.Helper()
-	deadline := time.After(tabletest.Patience)
+	deadline := time.After(tabletest.Timeout)
 	for {
 		p.mu.Lock()
 		at := p.at[port]
@@ -80,7 +80,7 @@ func (p *checkPorts) await(t *testing.T, port uint16, open bool) string {
 		select {
 		case <-p.changed:
 		case <-deadline:
-			t.Fatalf("port %d: open is not %v after %s", port, open, tabletest.Patience)
+			t.Fatalf("port %d: open is not %v after %s", port, open, tabletest.Timeout)
 		}
 	}
 }
@@ -125,7 +125,7 @@ func closedChannel() chan struct{} {
 
 func getHealth(t *testing.T, at string) (status int, answer healthCheckResponse, weight string) {
 	t.Helper()
-	client := http.Client{Timeout: tabletest.Patience, Transport: &http.Transport{DisableKeepAlives: true}}
+	client := http.Client{Timeout: tabletest.Timeout, Transport: &http.Transport{DisableKeepAlives: true}}
 	resp, err := client.Get("http://" + at + "/healthz")
 	if err != nil {
 		t.Fatal(err)

@@ -18,8 +18,8 @@ import (
 // proxyModeURL is where kube-proxy reports its mode by default.
 const proxyModeURL = "http://127.0.0.1:10249/proxyMode"
 
-// kubeProxyPatience is how long kube-proxy's pod may take to start before that is a problem.
-const kubeProxyPatience = time.Minute
+// kubeProxyTimeout is how long kube-proxy's pod may take to start before that is a problem.
+const kubeProxyTimeout = time.Minute
 
 // KubeProxy leaves the health check ports to kube-proxy while the node has one.
 // Waiting for a port to be taken would not do, because either may start first.
@@ -130,7 +130,7 @@ func (k *KubeProxy) setDown(down bool, now time.Time) {
 func (k *KubeProxy) Problems() []string {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if k.downSince.IsZero() || time.Since(k.downSince) < kubeProxyPatience {
+	if k.downSince.IsZero() || time.Since(k.downSince) < kubeProxyTimeout {
 		return nil
 	}
 	return []string{"load balancer health checks of this node fail: their ports are left to kube-proxy, " +

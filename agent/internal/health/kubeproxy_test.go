@@ -44,7 +44,7 @@ func TestPortsAreLeftToKubeProxy(t *testing.T) {
 	// After a reboot, kube-proxy's pod exists before it listens.
 	pod.Store(true)
 	close(listed)
-	testenv.Within(t, tabletest.Patience, "the agent has seen the pod", func() bool { return polls.Load() > 2 })
+	testenv.Within(t, tabletest.Timeout, "the agent has seen the pod", func() bool { return polls.Load() > 2 })
 	if starts.Load() != 0 {
 		t.Error("the agent took the ports before kube-proxy could")
 	}
@@ -53,19 +53,19 @@ func TestPortsAreLeftToKubeProxy(t *testing.T) {
 		t.Errorf("a pod that is starting is a problem: %q", problems)
 	}
 	k.mu.Lock()
-	k.downSince = k.downSince.Add(-kubeProxyPatience)
+	k.downSince = k.downSince.Add(-kubeProxyTimeout)
 	k.mu.Unlock()
 	if len(k.Problems()) != 1 {
 		t.Error("a pod that never gets ready is no problem")
 	}
 
 	pod.Store(false)
-	testenv.Within(t, tabletest.Patience, "the agent takes over", serving.Load)
+	testenv.Within(t, tabletest.Timeout, "the agent takes over", serving.Load)
 	if problems := k.Problems(); len(problems) != 0 {
 		t.Errorf("problems remain: %q", problems)
 	}
 	embedded.Store(true)
-	testenv.Within(t, tabletest.Patience, "it yields to a kube-proxy without a pod", func() bool { return !serving.Load() })
+	testenv.Within(t, tabletest.Timeout, "it yields to a kube-proxy without a pod", func() bool { return !serving.Load() })
 	embedded.Store(false)
-	testenv.Within(t, tabletest.Patience, "it takes over again", serving.Load)
+	testenv.Within(t, tabletest.Timeout, "it takes over again", serving.Load)
 }

@@ -76,7 +76,7 @@ func TestHealthzPortTaken(t *testing.T) {
 	defer taken.Close()
 	p := &Node{address: taken.Addr().String(), log: slog.New(slog.DiscardHandler)}
 	tabletest.Run(t, p.Run)
-	for deadline := time.Now().Add(tabletest.Patience); len(p.Problems()) == 0; time.Sleep(time.Millisecond) {
+	for deadline := time.Now().Add(tabletest.Timeout); len(p.Problems()) == 0; time.Sleep(time.Millisecond) {
 		if time.Now().After(deadline) {
 			t.Fatal("that the port is taken is no problem")
 		}

@@ -17,7 +17,7 @@ func sortedRefs(needs map[policy.Ref][]*policy.Inspection) []policy.Ref {
 }
 
 // Status describes the keys that this node lacks. It contains no key material.
-func (k *Keeper) Status() (s inspection.Status) {
+func (k *Keyring) Status() (s inspection.Status) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if k.failure != nil && k.response != nil {
@@ -48,7 +48,7 @@ func withEntry(texts map[string]string, ref policy.Ref, text string) map[string]
 
 // check returns the first key of rules that cannot be used, and one that has not
 // arrived.
-func (k *Keeper) check(rules []*policy.Inspection, now time.Time) (problem, missing string) {
+func (k *Keyring) check(rules []*policy.Inspection, now time.Time) (problem, missing string) {
 	held := cmp.Or(k.response, new(inspection.Response))
 	for _, rule := range rules {
 		for use := range rule.Secrets() {

@@ -31,8 +31,8 @@ const (
 // noEvidence is the cause until there is a finding.
 const noEvidence = "probes through the tunnel get no reply"
 
-// finding is the result of an examination so far.
-type finding struct {
+// diagnosis is the result of an examination so far.
+type diagnosis struct {
 	// cause has the evidence and the fix.
 	cause string
 	// ports names the blocked ports, if the evidence points to any.
@@ -50,8 +50,8 @@ func (m *Monitor) Explain(ctx context.Context, node identity.NodeName) string {
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	last = finding{}
-	m.examine(ctx, node, func(f finding) {
+	last = diagnosis{}
+	m.examine(ctx, node, func(f diagnosis) {
 		last = f
 		if f.final {
 			cancel()
@@ -61,7 +61,7 @@ func (m *Monitor) Explain(ctx context.Context, node identity.NodeName) string {
 }
 
 // examine tests the path to a node until ctx is done, and reports each finding.
-func (m *Monitor) examine(ctx context.Context, name identity.NodeName, report func(finding)) {
+func (m *Monitor) examine(ctx context.Context, name identity.NodeName, report func(diagnosis)) {
 	x := examination{net: m.cfg.Network}
 	for round := 0; ; round++ {
 		txn := m.cfg.Tables.DB.ReadTxn()
@@ -95,20 +95,20 @@ type examination struct {
 	tested, passed time.Time
 	testing        bool
 	// concluded is the result of the last handshake test.
-	concluded finding
+	concluded diagnosis
 }
 
 // step runs one round. A port is blamed only if the node responds on another.
-func (x *examination) step(ctx context.Context, n identity.Node) finding {
+func (x *examination) step(ctx context.Context, n identity.Node) diagnosis {
 	name := n.NodeName()
 	handshake, obstacle := x.net.Ports.Session(n)
 	switch {
 	case obstacle != "":
-		return finding{cause: obstacle, final: true}
+		return diagnosis{cause: obstacle, final: true}
 	case n.Path == identity.PathTransit && x.net.LinkDown(n.Cluster):
-		return finding{cause: "this node's transit link is down", final: true}
+		return diagnosis{cause: "this node's transit link is down", final: true}
 	case n.Path == identity.PathTransit:
-		return finding{final: true, cause: fmt.Sprintf(
+		return diagnosis{final: true, cause: fmt.Sprintf(
 			"no packets get through, although this node's transit link is up: run clustermesh status on %s", name)}
 	}
 	response := x.net.outside(ctx, n)
@@ -116,21 +116,21 @@ func (x *examination) step(ctx context.Context, n identity.Node) finding {
 	if response != accepted {
 		*x = examination{net: x.net, wasSilent: true}
 		if response == refused { // by the node, or by a firewall in its place
-			return finding{final: true, cause: fmt.Sprintf("%s, and connections to the agent of %s are refused: "+
+			return diagnosis{final: true, cause: fmt.Sprintf("%s, and connections to the agent of %s are refused: "+
 				"check that it runs, and the firewall rules between the nodes", noEvidence, name)}
 		}
-		return finding{final: true, cause: fmt.Sprintf("no packets get through to %s (%s), in or outside the tunnel: "+
+		return diagnosis{final: true, cause: fmt.Sprintf("no packets get through to %s (%s), in or outside the tunnel: "+
 			"check the routes and firewall rules between the nodes", name, n.Location())}
 	}
 	if x.net.Outdated != nil && x.net.Outdated(n.Cluster) { // a rebuilt node looks like a blocked port
 		*x = examination{net: x.net, wasSilent: true}
-		return finding{final: true, cause: fmt.Sprintf("%s responds outside the tunnel, but not through it, and may "+
+		return diagnosis{final: true, cause: fmt.Sprintf("%s responds outside the tunnel, but not through it, and may "+
 			"have changed since this node last read it from the etcd of cluster %s: fix that etcd's problem first",
 			name, n.Cluster)}
 	}
 	if x.net.Unregistered != nil && x.net.Unregistered(n) { // it drops the packets of unknown nodes
 		*x = examination{net: x.net, wasSilent: true}
-		return finding{final: true, cause: fmt.Sprintf("the agent of %s has restarted and has not been seen in etcd "+
+		return diagnosis{final: true, cause: fmt.Sprintf("the agent of %s has restarted and has not been seen in etcd "+
 			"since, so it may not know this node: run clustermesh status there, and restore its connection to etcd", name)}
 	}
 	if x.suspectAt.IsZero() {
@@ -141,7 +141,7 @@ func (x *examination) step(ctx context.Context, n identity.Node) finding {
 	}
 	switch {
 	case now.Before(x.suspectAt):
-		return finding{}
+		return diagnosis{}
 	case !x.net.Ports.Encrypts(n):
 		return blame(name, "but not through it", x.net.Ports.Of(n), true)
 	}
@@ -150,7 +150,7 @@ func (x *examination) step(ctx context.Context, n identity.Node) finding {
 
 // testHandshake tells the WireGuard port from the VXLAN port, on which a host
 // firewall sees the decrypted packets.
-func (x *examination) testHandshake(n identity.Node, handshake, now time.Time) finding {
+func (x *examination) testHandshake(n identity.Node, handshake, now time.Time) diagnosis {
 	name := n.NodeName()
 	wireGuard := x.net.Ports.Of(n)
 	vxlan := fmt.Sprintf("UDP port %d (VXLAN inside WireGuard)", x.net.VXLANPort)
@@ -181,8 +181,8 @@ func (x *examination) testHandshake(n identity.Node, handshake, now time.Time) f
 	return cmp.Or(x.concluded, blame(name, "but not through it", wireGuard+" and "+vxlan, false))
 }
 
-func blame(node identity.NodeName, evidence, ports string, final bool) finding {
-	return finding{ports: ports, final: final, cause: fmt.Sprintf(
+func blame(node identity.NodeName, evidence, ports string, final bool) diagnosis {
+	return diagnosis{ports: ports, final: final, cause: fmt.Sprintf(
 		"%s responds outside the tunnel, %s: %s must be open between the nodes, in both directions",
 		node, evidence, ports)}
 }

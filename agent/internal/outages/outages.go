@@ -63,7 +63,7 @@ type Monitor struct {
 type exam struct {
 	node    identity.NodeName
 	cancel  context.CancelFunc
-	finding finding
+	finding diagnosis
 }
 
 // New returns a Monitor. Call Run to start it.
@@ -192,7 +192,7 @@ func (m *Monitor) syncExams(ctx context.Context, txn statedb.ReadTxn, failed map
 		e := &exam{node: failed[cluster].rows[i].NodeName(), cancel: cancel}
 		m.exams[cluster] = e
 		wg.Go(func() {
-			m.examine(ctx, e.node, func(f finding) {
+			m.examine(ctx, e.node, func(f diagnosis) {
 				m.mu.Lock()
 				defer m.mu.Unlock()
 				e.finding = f
@@ -202,13 +202,13 @@ func (m *Monitor) syncExams(ctx context.Context, txn statedb.ReadTxn, failed map
 }
 
 // finding returns the latest finding on a cluster, and the node that it is about.
-func (m *Monitor) finding(cluster string) (finding, identity.NodeName) {
+func (m *Monitor) finding(cluster string) (diagnosis, identity.NodeName) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if e := m.exams[cluster]; e != nil {
 		return e.finding, e.node
 	}
-	return finding{}, identity.NodeName{}
+	return diagnosis{}, identity.NodeName{}
 }
 
 // Blocked names the ports that the evidence shows to be blocked between this node

@@ -74,7 +74,7 @@ func runTestPod() error {
 			if err != nil {
 				return
 			}
-			out, err := net.DialTimeout("tcp", strings.TrimSpace(target), tabletest.Patience)
+			out, err := net.DialTimeout("tcp", strings.TrimSpace(target), tabletest.Timeout)
 			if err != nil {
 				fmt.Fprintln(conn, err)
 				return
@@ -135,7 +135,7 @@ func reaches(t *testing.T, pod, node netip.Addr) {
 		t.Fatal(err)
 	}
 	defer listener.Close()
-	conn, err := net.DialTimeout("tcp", netip.AddrPortFrom(pod, podPort).String(), tabletest.Patience)
+	conn, err := net.DialTimeout("tcp", netip.AddrPortFrom(pod, podPort).String(), tabletest.Timeout)
 	if err != nil {
 		t.Errorf("the node does not reach the pod: %v", err)
 		return

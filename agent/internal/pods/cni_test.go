@@ -51,7 +51,7 @@ func runTestPlugin() int {
 		return 1
 	}
 	p := &cni.Plugin{
-		Version: "test", Patience: timeout, Remove: datapath.DeletePodEnd,
+		Version: "test", RetryTimeout: timeout, Remove: datapath.DeletePodEnd,
 		Look: func(netns, name string) (cni.Interface, error) {
 			end, err := datapath.LookAtPodEnd(netns, name)
 			return cni.Interface(end), err
@@ -227,7 +227,7 @@ func newCNINode(t *testing.T) *cniNode {
 	store := fake.NewMemory()
 	links := t.TempDir()
 	t.Setenv(pluginLinks, links)
-	t.Setenv(pluginTimeout, tabletest.Patience.String())
+	t.Setenv(pluginTimeout, tabletest.Timeout.String())
 	return &cniNode{
 		cfg: dualStackConfig(t, store), socket: filepath.Join(t.TempDir(), "agent.sock"), store: store, links: fileLinks{links}, version: "1.1.0",
 		source:  &fakePods{labels: map[string]identity.Labels{"default/shop-1": {"app": "shop"}}, uids: map[string]string{"default/shop-1": "uid-1"}, changed: make(chan struct{})},
@@ -508,11 +508,11 @@ func TestCNIAddAgainIsTheSameAlsoAfterARestart(t *testing.T) {
 // that expires before the first attempt ends, as on a busy machine, it retries
 // with a longer one.
 func withShortTimeout(t *testing.T, call func() error) error {
-	defer t.Setenv(pluginTimeout, tabletest.Patience.String())
+	defer t.Setenv(pluginTimeout, tabletest.Timeout.String())
 	for timeout := 100 * time.Millisecond; ; timeout *= 4 {
 		t.Setenv(pluginTimeout, timeout.String())
 		err := call()
-		if timeout >= tabletest.Patience || !strings.Contains(fmt.Sprint(err), "did not respond in time") {
+		if timeout >= tabletest.Timeout || !strings.Contains(fmt.Sprint(err), "did not respond in time") {
 			return err
 		}
 	}
@@ -761,7 +761,7 @@ func waitLog(t *testing.T, n *cniNode, texts ...string) {
 	if err := json.Unmarshal(n.network(t).Bytes, &conf); err != nil {
 		t.Fatal(err)
 	}
-	deadline := time.Now().Add(tabletest.Patience)
+	deadline := time.Now().Add(tabletest.Timeout)
 	for {
 		data, _ := os.ReadFile(conf.Plugins[0].LogFile)
 		missing := slices.ContainsFunc(texts, func(s string) bool { return !strings.Contains(string(data), s) })
@@ -863,7 +863,7 @@ func TestAPodsLabelsChangeWhileItRuns(t *testing.T) {
 	n.restart(t)
 	n.store.Disconnect()
 	n.pods.Relabel("default", "shop-1", identity.Labels{"app": "other"})
-	deadline := time.Now().Add(tabletest.Patience)
+	deadline := time.Now().Add(tabletest.Timeout)
 	for len(n.pods.Problems()) == 0 {
 		if time.Now().After(deadline) {
 			t.Fatal("status does not say that the pod has the identity of its former labels")
@@ -901,7 +901,7 @@ func TestAPodsLabelsChangeWhileItRuns(t *testing.T) {
 // waitUsed waits until want identities are in use.
 func waitUsed(t *testing.T, store *fake.Memory, want int) {
 	t.Helper()
-	for deadline := time.Now().Add(tabletest.Patience); used(t, store) != want; time.Sleep(time.Millisecond) {
+	for deadline := time.Now().Add(tabletest.Timeout); used(t, store) != want; time.Sleep(time.Millisecond) {
 		if time.Now().After(deadline) {
 			t.Fatalf("%d identities are in use, want %d", used(t, store), want)
 		}

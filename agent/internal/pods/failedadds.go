@@ -13,9 +13,9 @@ import (
 )
 
 const (
-	// addPatience is how long a pod's ADDs may fail before that is a problem. It exceeds
+	// addTimeout is how long a pod's ADDs may fail before that is a problem. It exceeds
 	// the CNI plugin's own retries.
-	addPatience = time.Minute
+	addTimeout = time.Minute
 	// addMemory is how long a failure counts. It exceeds the kubelet's retry interval,
 	// so a pod without a later attempt is gone.
 	addMemory = 2 * time.Minute
@@ -72,7 +72,7 @@ func (f *failedAdds) problems(now time.Time) (problems []string) {
 	f.expire(now)
 
 	for _, id := range slices.Sorted(maps.Keys(f.byID)) {
-		if failure := f.byID[id]; failure.last.Sub(failure.first) >= addPatience {
+		if failure := f.byID[id]; failure.last.Sub(failure.first) >= addTimeout {
 			problems = append(problems, fmt.Sprintf("pod %s cannot start, because its CNI ADD keeps failing: %v", id, failure.err))
 		}
 	}

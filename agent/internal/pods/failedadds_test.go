@@ -26,7 +26,7 @@ func TestRepeatedlyFailedAddsAreProblems(t *testing.T) {
 	}
 
 	fail(2, "a")
-	now = now.Add(addPatience)
+	now = now.Add(addTimeout)
 	want("without a retry", 0)
 	fail(2, "a")
 	want("after retries", 2)
@@ -37,7 +37,7 @@ func TestRepeatedlyFailedAddsAreProblems(t *testing.T) {
 	want("for a new pod with that name", 0)
 
 	fail(2*maxFailedAdds, "b")
-	now = now.Add(addPatience)
+	now = now.Add(addTimeout)
 	fail(2*maxFailedAdds, "b")
 	want("for many pods", maxReportedAdds+1)
 	if len(adds.byID) != maxFailedAdds {

@@ -11,7 +11,7 @@ import (
 // those with the deciding rules or, for a default deny, those that isolate the
 // pod. denial is 0 for an allowed connection, and names are the DNS names of
 // its destination. The result is empty if no policy applied.
-func (p *Policies) Deciding(s policy.Sighting, denial policy.Denial, names []string, at time.Time) []policy.Ref {
+func (p *Policies) Deciding(s policy.Flow, denial policy.Denial, names []string, at time.Time) []policy.Ref {
 	now := p.applied.Load()
 	revisions := now.history.at(at)
 	if len(revisions) == 0 {
@@ -20,7 +20,7 @@ func (p *Policies) Deciding(s policy.Sighting, denial policy.Denial, names []str
 	if !slices.ContainsFunc(revisions, func(r revision) bool { return len(r.policies) > 0 }) {
 		return nil
 	}
-	c := p.cfg.view().resolveFlow(policy.Seen{Sighting: s}).Connection
+	c := p.cfg.view().resolveFlow(policy.Seen{Flow: s}).Connection
 	c.To.Names = names
 	if denial == policy.Refused || denial == policy.WouldRefuse {
 		c.Said = &policy.Said{TLS: true} // content that no rule allows

@@ -126,8 +126,8 @@ func (s *declaredStore) isInvalid(path string) bool {
 
 // problems describes the policies that etcd has lost and does not get back.
 func (s *declaredStore) problems() []string {
-	if s.set.Stranded() {
-		return []string{s.strandedMessage()}
+	if s.set.BothCopiesLost() {
+		return []string{s.copiesLostMessage()}
 	}
 	if err := s.set.Failure(); err != nil {
 		return []string{fmt.Sprintf("etcd lacks policies that this node has, and rejects them: %v", err)}
@@ -135,7 +135,7 @@ func (s *declaredStore) problems() []string {
 	return nil
 }
 
-func (s *declaredStore) strandedMessage() string {
+func (s *declaredStore) copiesLostMessage() string {
 	return fmt.Sprintf("this node and etcd have both lost the policies, so no pod starts here: start the other nodes' "+
 		"agents, or restore a backup; to give up all policies, remove %s* and restart the agent", s.cfg.File)
 }
@@ -148,8 +148,8 @@ func (s *declaredStore) list(ctx context.Context) (map[policy.Ref]policy.Documen
 	}
 
 	// Any change would pass for the whole set.
-	if s.set.Stranded() {
-		return nil, api.Conflict("%s", s.strandedMessage())
+	if s.set.BothCopiesLost() {
+		return nil, api.Conflict("%s", s.copiesLostMessage())
 	}
 
 	all := map[policy.Ref]policy.Document{}

@@ -31,7 +31,7 @@ func (v view) resolveFlow(s policy.Seen) *seenFlow {
 	if s.Direction == policy.Ingress {
 		f.from, f.to = f.to, f.from
 		f.from.Within = v.sourceRange(&f.from.End)
-		v.asRecorded(&f.from, s.Sighting)
+		v.asRecorded(&f.from, s.Flow)
 	}
 	f.Connection = policy.Connection{
 		From: f.from.End, To: f.to.End, Protocol: s.Protocol, Port: s.Port,
@@ -155,7 +155,7 @@ const (
 
 // emitDenialEvents reports denials as Events on pods, until ctx is done.
 func (p *Policies) emitDenialEvents(ctx context.Context) {
-	emitted := map[policy.Sighting]bool{}
+	emitted := map[policy.Flow]bool{}
 	perPod := map[netip.Addr]int{}
 	since := time.Now()
 	for wait.Sleep(ctx, eventInterval) {
@@ -164,17 +164,17 @@ func (p *Policies) emitDenialEvents(ctx context.Context) {
 		v := p.cfg.view()
 		left := eventsPerInterval
 		for _, s := range denied[:min(len(denied), maxDrops)] {
-			if left == 0 || emitted[s.Sighting] || perPod[s.Pod] >= maxEventsPerPod {
+			if left == 0 || emitted[s.Flow] || perPod[s.Pod] >= maxEventsPerPod {
 				continue
 			}
-			emitted[s.Sighting] = true
+			emitted[s.Flow] = true
 			if p.emitDenialEvent(v, s) {
 				left--
 				perPod[s.Pod]++
 			}
 		}
 		if time.Since(since) > eventWindow {
-			emitted = map[policy.Sighting]bool{}
+			emitted = map[policy.Flow]bool{}
 			perPod = map[netip.Addr]int{}
 			since = time.Now()
 		}

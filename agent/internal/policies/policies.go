@@ -43,17 +43,17 @@ type Config struct {
 	// It is written only with NoTransit, which keeps them out of other clusters.
 	OptionalMarker string
 	NoTransit      bool
-	// Sightings returns the recent connections of this node's pods, and the open
+	// RecentFlows returns the recent connections of this node's pods, and the open
 	// connections of the given pods.
-	Sightings func([]identity.Endpoint) ([]policy.Seen, error)
-	Store     kvstore.Store
+	RecentFlows func([]identity.Endpoint) ([]policy.Seen, error)
+	Store       kvstore.Store
 	// Kubernetes is the source of policies. If nil, they come from the local API.
 	Kubernetes *watch.Policies
 	// RunningPods, if set, is that of k8s.Source.
 	RunningPods func() ([]watch.RunningPod, <-chan struct{})
 	// Keys gets the keys for TLS inspection; nil means that there are none. Secrets
 	// stores them if there is no Kubernetes.
-	Keys    *inspectkeys.Keeper
+	Keys    *inspectkeys.Keyring
 	Secrets *inspectkeys.Store
 	// File caches state from etcd, so that the agent can start while etcd is down.
 	File string

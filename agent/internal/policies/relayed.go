@@ -104,7 +104,7 @@ func (v view) asProxiedClient(q sideQuestion, from, to namedEnd) namedEnd {
 }
 
 // asRecorded completes a client that the kernel has recorded at a node port or host port.
-func (v view) asRecorded(from *namedEnd, s policy.Sighting) {
+func (v view) asRecorded(from *namedEnd, s policy.Flow) {
 	at := v.endAt(s.Peer)
 	atNode := at.Kind == policy.RemoteNode
 

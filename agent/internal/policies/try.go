@@ -37,7 +37,7 @@ func (p *Policies) try(ctx context.Context, documents []policy.Document) ([]api.
 	for ep := range withPrefix(p.cfg.view(), p.cfg.Tables.Endpoints, "") {
 		pods = append(pods, *ep)
 	}
-	seen, errSeen := p.cfg.Sightings(pods)
+	seen, errSeen := p.cfg.RecentFlows(pods)
 	denied, errDenied := p.denials(since)
 	resolved := func(_, _ netip.Addr) []string { return nil }
 	var errNames error

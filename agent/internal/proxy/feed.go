@@ -67,7 +67,7 @@ type Feed struct {
 	Certificates *gatewayrows.Certificates
 	// Keys supplies those for TLS inspection. It is only set for a feed on the pods'
 	// proxy's own socket.
-	Keys *inspectkeys.Keeper
+	Keys *inspectkeys.Keyring
 	// Readers, if set, tracks the streams.
 	Readers *Readers
 }

@@ -241,7 +241,7 @@ func TestGatewayProxyIsNotTrusted(t *testing.T) {
 			json.NewEncoder(w).Encode(state.ProxyStatus{
 				Problems: slices.Repeat([]string{"\x1b[2J" + strings.Repeat("x", 5000)}, 100),
 			})
-		}).view.current.admin.status(t.Context(), tabletest.Patience)
+		}).view.current.admin.status(t.Context(), tabletest.Timeout)
 		if text := fmt.Sprint(s.Problems); err != nil || len(text) > 2*maxProblems*maxTextBytes ||
 			strings.Contains(text, "\x1b") {
 			t.Errorf("got %d bytes of problems, %v", len(text), err)
@@ -251,7 +251,7 @@ func TestGatewayProxyIsNotTrusted(t *testing.T) {
 		p := misbehaving(t, func(w io.Writer) {
 			json.NewEncoder(w).Encode(state.ProxyStatus{Version: strings.Repeat("x", 2*maxStatusBytes)})
 		})
-		if _, err := p.view.current.admin.status(t.Context(), tabletest.Patience); err == nil {
+		if _, err := p.view.current.admin.status(t.Context(), tabletest.Timeout); err == nil {
 			t.Error("it was read in full")
 		}
 	})

@@ -159,7 +159,7 @@ func supervise(t *testing.T, dir, version string, changes ...func(*Config)) *sup
 	cfg := Config{
 		Dir: dir, Agent: "none", Command: []string{os.Args[0]}, Version: version,
 		env:   []string{envProxyVersion + "=" + version, envProxyBlockFile + "=" + s.block},
-		slack: tabletest.Patience,
+		slack: tabletest.Timeout,
 	}
 	for _, change := range changes {
 		change(&cfg)
@@ -212,12 +212,12 @@ func (s *supervised) serving(t *testing.T, not ...int) int {
 // serves it.
 func connect(t *testing.T, to string) (net.Conn, int, error) {
 	t.Helper()
-	c, err := net.DialTimeout("tcp", to, tabletest.Patience)
+	c, err := net.DialTimeout("tcp", to, tabletest.Timeout)
 	if err != nil {
 		return nil, 0, err
 	}
 	t.Cleanup(func() { c.Close() })
-	c.SetDeadline(time.Now().Add(tabletest.Patience))
+	c.SetDeadline(time.Now().Add(tabletest.Timeout))
 	var pid int
 	_, err = fmt.Fscanln(c, &pid)
 	return c, pid, err
@@ -262,7 +262,7 @@ func TestKilledProxyIsFollowedByAnother(t *testing.T) {
 // waitStopped waits until every thread of a process has stopped.
 func waitStopped(t *testing.T, pid int) {
 	t.Helper()
-	for deadline := time.Now().Add(tabletest.Patience); ; time.Sleep(time.Millisecond) {
+	for deadline := time.Now().Add(tabletest.Timeout); ; time.Sleep(time.Millisecond) {
 		threads, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/stat", pid))
 		if err != nil || len(threads) == 0 {
 			t.Fatalf("process %d has no threads: %v", pid, err)
@@ -427,9 +427,9 @@ func TestUpgrade(t *testing.T) {
 				return
 			default:
 			}
-			c, err := net.DialTimeout("tcp", at, tabletest.Patience)
+			c, err := net.DialTimeout("tcp", at, tabletest.Timeout)
 			if err == nil {
-				c.SetDeadline(time.Now().Add(tabletest.Patience))
+				c.SetDeadline(time.Now().Add(tabletest.Timeout))
 				_, err = c.Read(make([]byte, 1))
 				c.Close()
 			}

@@ -30,7 +30,7 @@ func TestLeakDoesNotUseUpTheProxysFiles(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer neighbor.Close()
-	neighbor.SetDeadline(time.Now().Add(tabletest.Patience))
+	neighbor.SetDeadline(time.Now().Add(tabletest.Timeout))
 	var servedBy int
 	if _, err := fmt.Fscanln(neighbor, &servedBy); servedBy != pid {
 		t.Fatalf("the neighbor is served by %d, %v; want %d", servedBy, err, pid)

@@ -90,10 +90,10 @@ func TestXDSWantsACertificateOfTheCluster(t *testing.T) {
 			}
 			config.Certificates = []tls.Certificate{cert}
 		}
-		conn, err := tls.DialWithDialer(&net.Dialer{Timeout: tabletest.Patience}, "tcp",
+		conn, err := tls.DialWithDialer(&net.Dialer{Timeout: tabletest.Timeout}, "tcp",
 			listener.Addr().String(), config)
 		if err == nil {
-			_ = conn.SetReadDeadline(time.Now().Add(tabletest.Patience))
+			_ = conn.SetReadDeadline(time.Now().Add(tabletest.Timeout))
 			_, err = conn.Read(make([]byte, 9)) // the server's settings, or its refusal of the certificate
 			conn.Close()
 		}

@@ -40,7 +40,7 @@ type heldPod struct {
 
 // podRoutes counts the rows that need each route.
 type podRoutes struct {
-	*Keeper
+	*Reconciler
 	rows    map[string]pod
 	users   map[pod]int
 	held    map[netip.Addr]heldPod
@@ -50,13 +50,13 @@ type podRoutes struct {
 
 // RoutePods routes the peers' pods into the tunnel until ctx is done. A backend
 // without a pod is routed too, or a peer's Service could lead to another machine.
-func (k *Keeper) RoutePods(ctx context.Context) error {
+func (k *Reconciler) RoutePods(ctx context.Context) error {
 	if len(k.Inherited) == 0 && !k.awaitRealIPs(ctx) {
 		return nil
 	}
 	t := k.Tables
 	r := &podRoutes{
-		Keeper: k, rows: map[string]pod{}, users: map[pod]int{}, held: map[netip.Addr]heldPod{}, dirty: map[pod]struct{}{},
+		Reconciler: k, rows: map[string]pod{}, users: map[pod]int{}, held: map[netip.Addr]heldPod{}, dirty: map[pod]struct{}{},
 	}
 
 	// The row of a pod that still exists ends its hold.

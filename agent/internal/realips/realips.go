@@ -18,8 +18,8 @@ import (
 
 const retryDelay = 2 * time.Second
 
-// Keeper applies the tables to the kernel.
-type Keeper struct {
+// Reconciler applies the tables to the kernel.
+type Reconciler struct {
 	Tables  *table.Tables
 	Cluster string
 	// Shared reports whether a peer's IP is in a CIDR that is not routed as a whole.
@@ -42,7 +42,7 @@ type Keeper struct {
 }
 
 // Problems describes the changes that have failed.
-func (k *Keeper) Problems() (all []string) {
+func (k *Reconciler) Problems() (all []string) {
 	for _, err := range []*error{k.routeErr.Load(), k.ruleErr.Load()} {
 		if err != nil && *err != nil {
 			all = append(all, (*err).Error())
@@ -51,13 +51,13 @@ func (k *Keeper) Problems() (all []string) {
 	return all
 }
 
-func (k *Keeper) active() bool {
+func (k *Reconciler) active() bool {
 	suspended, _ := k.Suspended()
 	return !suspended
 }
 
 // onSuspension calls f when the result of active may have changed.
-func (k *Keeper) onSuspension(f func()) table.Input {
+func (k *Reconciler) onSuspension(f func()) table.Input {
 	return table.When(func() <-chan struct{} {
 		_, changed := k.Suspended()
 		return changed
@@ -68,7 +68,7 @@ func (k *Keeper) onSuspension(f func()) table.Input {
 }
 
 // awaitRealIPs spares other meshes the cost of following the largest tables.
-func (k *Keeper) awaitRealIPs(ctx context.Context) bool {
+func (k *Reconciler) awaitRealIPs(ctx context.Context) bool {
 	for {
 		rows, changed := k.Tables.Peers.AllWatch(k.Tables.DB.ReadTxn())
 		for row := range rows {
@@ -85,7 +85,7 @@ func (k *Keeper) awaitRealIPs(ctx context.Context) bool {
 }
 
 // HasPod reports whether the tables need a route that RoutePods may not have seen yet.
-func (k *Keeper) HasPod(owner identity.ClusterID, ip netip.Prefix) bool {
+func (k *Reconciler) HasPod(owner identity.ClusterID, ip netip.Prefix) bool {
 	t := k.Tables
 	read := k.Tables.DB.ReadTxn()
 	for row := range t.Peers.All(read) {
@@ -98,7 +98,7 @@ func (k *Keeper) HasPod(owner identity.ClusterID, ip netip.Prefix) bool {
 
 // ListNodes passes the nodes that may route this cluster's real IPs to SetNodes,
 // until ctx is done.
-func (k *Keeper) ListNodes(ctx context.Context) error {
+func (k *Reconciler) ListNodes(ctx context.Context) error {
 	t := k.Tables
 	return table.NewFollow(t,
 		k.onSuspension(func() {}),

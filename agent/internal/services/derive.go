@@ -32,10 +32,10 @@ type Deriver struct {
 	node identity.Node
 	// guard rejects the addresses that a service may not have, such as a pod's
 	// or a node's.
-	guard    lb.Guard
-	shadowL7 atomic.Bool
-	handover atomic.Pointer[cilium.Handover] // nil unless in standby
-	standIns *standIns                       // nil unless enabled
+	guard     lb.Guard
+	shadowL7  atomic.Bool
+	handover  atomic.Pointer[cilium.Handover] // nil unless in standby
+	synthetic *syntheticIPs                   // nil unless enabled
 
 	// uses and udp track how gateway rows use services.
 	uses *portUses
@@ -346,7 +346,7 @@ func (b *Deriver) syncServiceFrom(before statedb.ReadTxn, txn statedb.WriteTxn, 
 // syncFrontendsAndRoutes updates the rows that lead to a service's targets:
 // frontends, routed ports and routes.
 func (b *Deriver) syncFrontendsAndRoutes(txn statedb.WriteTxn, name lb.Name, view lb.ServiceView) error {
-	withIPs, guard := b.withStandIn(txn, name, view)
+	withIPs, guard := b.withSyntheticIP(txn, name, view)
 	b.views.proxied.adopt(&withIPs)
 	resolved := lb.Resolve(withIPs, guard)
 	b.views.boundaries.Set(name, view.Boundary.Selector)

@@ -176,8 +176,8 @@ func waitDerived(t *testing.T, b *Deriver) {
 	b.After(t.Context(), func() { close(done) })
 	select {
 	case <-done:
-	case <-time.After(tabletest.Patience):
-		t.Fatalf("nothing was derived within %s", tabletest.Patience)
+	case <-time.After(tabletest.Timeout):
+		t.Fatalf("nothing was derived within %s", tabletest.Timeout)
 	}
 }
 

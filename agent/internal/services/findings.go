@@ -40,14 +40,14 @@ type Findings struct {
 
 	// active holds the current problems, by service and reason. unreported
 	// holds those that have not been reported yet.
-	active     map[lb.Name]map[string]*finding
-	unreported map[*finding]lb.Name
+	active     map[lb.Name]map[string]*serviceProblem
+	unreported map[*serviceProblem]lb.Name
 	// outages limits the Events of each Service that has had no healthy backend.
 	outages map[lb.Name]*rate.Limiter
 }
 
-// finding is a problem with a service.
-type finding struct {
+// serviceProblem is a problem with a service.
+type serviceProblem struct {
 	reason, message string
 	since           time.Time
 	// reported is true once the problem has been reported, even with another
@@ -57,7 +57,7 @@ type finding struct {
 
 // Run watches the tables until ctx is done.
 func (f *Findings) Run(ctx context.Context) error {
-	f.active, f.unreported = map[lb.Name]map[string]*finding{}, map[*finding]lb.Name{}
+	f.active, f.unreported = map[lb.Name]map[string]*serviceProblem{}, map[*serviceProblem]lb.Name{}
 	f.outages = map[lb.Name]*rate.Limiter{}
 	dirty := map[lb.Name]struct{}{}
 	relabeled := false
@@ -143,9 +143,9 @@ func (f *Findings) update(read statedb.ReadTxn, name lb.Name, now time.Time) {
 			f.resolve(name, old, declared)
 		case message != "" && old == nil:
 			if f.active[name] == nil {
-				f.active[name] = map[string]*finding{}
+				f.active[name] = map[string]*serviceProblem{}
 			}
-			found := &finding{reason: reason, message: message, since: now}
+			found := &serviceProblem{reason: reason, message: message, since: now}
 			f.active[name][reason] = found
 			f.unreported[found] = name
 		case message != "" && old.message != message:
@@ -156,7 +156,7 @@ func (f *Findings) update(read statedb.ReadTxn, name lb.Name, now time.Time) {
 }
 
 // resolve removes a resolved problem, and reports a recovery if needed.
-func (f *Findings) resolve(name lb.Name, old *finding, declared bool) {
+func (f *Findings) resolve(name lb.Name, old *serviceProblem, declared bool) {
 	delete(f.unreported, old)
 	delete(f.active[name], old.reason)
 	if len(f.active[name]) == 0 {

@@ -57,7 +57,7 @@ func TestFullSyncDerivesLocalPodsFirst(t *testing.T) {
 	}
 	select {
 	case read = <-last:
-	case <-time.After(tabletest.Patience):
+	case <-time.After(tabletest.Timeout):
 		t.Fatal("After did not call its function")
 	}
 	if n := tables.Targets.NumObjects(read); n != 10*services+1 {

@@ -15,9 +15,9 @@ import (
 )
 
 const (
-	// entriesPatience is how long AwaitEntries waits, and entriesPoll how often it checks.
-	entriesPatience = 30 * time.Second
-	entriesPoll     = 10 * time.Millisecond
+	// entriesTimeout is how long AwaitEntries waits, and entriesPoll how often it checks.
+	entriesTimeout = 30 * time.Second
+	entriesPoll    = 10 * time.Millisecond
 )
 
 // AwaitEntries must precede the first targets from EndpointSlices. Without the address
@@ -25,7 +25,7 @@ const (
 // the previous agent's map. It waits until loaded reports true for the entries of the
 // cluster's other nodes, and until afterOwn calls back for this node's.
 func AwaitEntries(ctx context.Context, loaded func() bool, afterOwn func(context.Context, func())) {
-	ctx, cancel := context.WithTimeout(ctx, entriesPatience)
+	ctx, cancel := context.WithTimeout(ctx, entriesTimeout)
 	defer cancel()
 	for !loaded() {
 		if !wait.Sleep(ctx, entriesPoll) {

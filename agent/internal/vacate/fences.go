@@ -8,8 +8,8 @@ import (
 	"causeway/identity"
 )
 
-// proxyPatience is how long a change waits for a connected proxy to read its feed.
-const proxyPatience = time.Second
+// proxyTimeout is how long a change waits for a connected proxy to read its feed.
+const proxyTimeout = time.Second
 
 // Proxies are the node's proxies, which have targets of their own.
 type Proxies interface {
@@ -36,7 +36,7 @@ func (g *Guard) flushProxies(ctx context.Context) (sent, current bool) {
 	if g.cfg.Proxies == nil {
 		return true, true
 	}
-	ctx, cancel := context.WithTimeout(ctx, proxyPatience)
+	ctx, cancel := context.WithTimeout(ctx, proxyTimeout)
 	defer cancel()
 
 	// This comes first, because the flush may miss a proxy that connects meanwhile.

@@ -36,8 +36,8 @@ const (
 	retryInterval = 100 * time.Millisecond
 	// idleInterval is how often the proxies are checked otherwise.
 	idleInterval = 500 * time.Millisecond
-	// derivePatience is how long a change waits for a row to confirm an inherited backend.
-	derivePatience = 10 * time.Second
+	// deriveTimeout is how long a change waits for a row to confirm an inherited backend.
+	deriveTimeout = 10 * time.Second
 )
 
 // AddressMap is the kernel's. It must be safe for concurrent use.
@@ -306,7 +306,7 @@ func (g *Guard) release(ctx context.Context) (remain bool, _ error) {
 // apply applies a change after a flush, unless it must wait longer. before is the snapshot
 // that the flush covers. The caller must hold mu.
 func (g *Guard) apply(ctx context.Context, c *change, before statedb.ReadTxn, proxiesCurrent bool) error {
-	patient := time.Since(c.since) < derivePatience
+	patient := time.Since(c.since) < deriveTimeout
 	ips := []netip.Addr{c.Prefix.Addr()}
 	if !c.Prefix.IsSingleIP() {
 		if patient && (g.awaitsCensus(before, c.Address) || g.awaitsCensus(g.cfg.Tables.DB.ReadTxn(), c.Address)) {

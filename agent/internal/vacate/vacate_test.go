@@ -118,7 +118,7 @@ func (n *node) removeBackend() {
 
 func (n *node) expect(when string, want identity.Number) {
 	n.Helper()
-	time.Sleep(derivePatience / 3)
+	time.Sleep(deriveTimeout / 3)
 	if got := identity.Number(n.identity.Load()); got != want {
 		n.Fatalf("%s: the entry has identity %d, want %d", when, got, want)
 	}
@@ -236,7 +236,7 @@ func TestAnInheritedBackendIsNotAwaitedForever(t *testing.T) {
 		n.inherited.Store(true)
 		_ = n.guard.Update(t.Context(), entry(newPod))
 
-		time.Sleep(derivePatience)
+		time.Sleep(deriveTimeout)
 		n.expect("without the API server", newPod)
 		if n.inherited.Load() {
 			t.Error("the inherited backend remains")
@@ -342,7 +342,7 @@ func TestTheFirstTargetsWaitForTheEntries(t *testing.T) {
 	for _, c := range []struct{ others, own, want time.Duration }{
 		{time.Second, 0, time.Second},
 		{0, time.Second, time.Second},
-		{never, 0, entriesPatience},
+		{never, 0, entriesTimeout},
 	} {
 		bubble.Test(t, func(t *testing.T) {
 			began := time.Now()

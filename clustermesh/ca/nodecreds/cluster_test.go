@@ -145,7 +145,7 @@ func (c *cluster) loseData() {
 }
 
 type node struct {
-	*Keeper
+	*Renewer
 	machine Machine
 	entry   identity.Node
 	c       *cluster
@@ -156,7 +156,7 @@ func (c *cluster) node(n int) *node {
 	dir := c.t.TempDir()
 	entry := nodeEntry(n)
 	m := Machine{Cluster: "east", Endpoints: []string{c.nodeAPI}, Files: Files(filepath.Join(dir, "credentials")), TokenFile: filepath.Join(dir, "token")}
-	k := &Keeper{Files: m.Files, Cluster: "east", Node: entry.Name, Claims: claimsOf(entry), Issuer: m, Now: c.now, Log: quiet}
+	k := &Renewer{Files: m.Files, Cluster: "east", Node: entry.Name, Claims: claimsOf(entry), Issuer: m, Now: c.now, Log: quiet}
 	if c.objects != nil {
 		k.Issuer = boundToken{c, entry.Name}
 	}

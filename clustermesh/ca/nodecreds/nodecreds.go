@@ -4,7 +4,7 @@
 // The CA holder, which is the controller or "clustermesh kvstore", runs a
 // [Service]. It authenticates a node, records what the node may publish in a
 // [Grant], and signs the node's CSR. The embedded etcd checks each of the node's
-// writes against [Rules]. In the agent, a [Keeper] stores and renews the
+// writes against [Rules]. In the agent, a [Renewer] stores and renews the
 // certificate.
 //
 // This package is not a stable API.

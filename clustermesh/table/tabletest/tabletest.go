@@ -13,8 +13,8 @@ import (
 	"causeway/clustermesh/table"
 )
 
-// Patience is the timeout for every wait. Reaching it fails the test.
-const Patience = 10 * time.Second
+// Timeout is the timeout for every wait. Reaching it fails the test.
+const Timeout = 10 * time.Second
 
 // New returns empty tables.
 func New(t *testing.T) *table.Tables {
@@ -44,7 +44,7 @@ func Until[T any](
 	t *testing.T, tables *table.Tables, rows table.Table[T], what string, condition func(statedb.ReadTxn) bool,
 ) {
 	t.Helper()
-	deadline := time.After(Patience)
+	deadline := time.After(Timeout)
 	for {
 		answers := rows.Answers()
 		txn := tables.DB.ReadTxn()
@@ -56,7 +56,7 @@ func Until[T any](
 		case <-answers:
 		case <-changed:
 		case <-deadline:
-			t.Fatalf("%s: not so after %s", what, Patience)
+			t.Fatalf("%s: not so after %s", what, Timeout)
 		}
 	}
 }
@@ -98,9 +98,9 @@ func Keys[T any](txn statedb.ReadTxn, rows table.Table[T]) string {
 // notification.
 func Eventually(t *testing.T, what string, so func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(Patience); !so(); time.Sleep(2 * time.Millisecond) {
+	for deadline := time.Now().Add(Timeout); !so(); time.Sleep(2 * time.Millisecond) {
 		if time.Now().After(deadline) {
-			t.Fatalf("%s: not so after %s", what, Patience)
+			t.Fatalf("%s: not so after %s", what, Timeout)
 		}
 	}
 }

@@ -17,11 +17,11 @@ func networkOf(client netip.Addr) netip.Prefix {
 	return netip.PrefixFrom(client, bits).Masked()
 }
 
-// verdict is what happens to a UDP query.
-type verdict int
+// limitAction is what happens to a UDP query.
+type limitAction int
 
 const (
-	allow verdict = iota
+	allow limitAction = iota
 	drop
 	truncate
 )
@@ -52,7 +52,7 @@ func newLimiter(now time.Time) *limiter { return &limiter{seed: maphash.MakeSeed
 // admit allows rate responses per second, and as many in a burst. Every second
 // query beyond that gets a truncated response, which is no larger than the query
 // and lets a real client at a forged address continue over TCP.
-func (l *limiter) admit(network netip.Prefix, rate int64, now time.Time) verdict {
+func (l *limiter) admit(network netip.Prefix, rate int64, now time.Time) limitAction {
 	if rate <= 0 {
 		return allow
 	}

@@ -43,7 +43,7 @@ type Client struct {
 	// server then sees the client's IP, so no header is added to carry it.
 	Server *balance.Endpoint
 	// Original is the connection before that redirect, or nil.
-	Original *policy.Sighting
+	Original *policy.Flow
 	// Busy is set while requests arrive less than [Pause] apart. A goroutine then
 	// waits for the next one, which is faster than resuming but uses more memory.
 	Busy bool

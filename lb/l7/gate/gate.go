@@ -22,10 +22,10 @@ import (
 // Kernel gives access to the node's BPF policy maps. datapath.PolicyView
 // implements it.
 type Kernel interface {
-	Detour(from netip.AddrPort, at netip.Addr, protocol policy.Protocol) (policy.Sighting, error)
-	Standing(*policy.Sighting) (policy.Standing, error)
+	Detour(from netip.AddrPort, at netip.Addr, protocol policy.Protocol) (policy.Flow, error)
+	Standing(*policy.Flow) (policy.Standing, error)
 	Admit(pod, address netip.Addr, peers []policy.ID, ttl time.Duration) error
-	Deny(policy.Sighting, policy.Denial) error
+	Deny(policy.Flow, policy.Denial) error
 }
 
 // answerCache is a Kernel that keeps DNS answers for rules that are added later.

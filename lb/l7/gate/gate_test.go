@@ -28,11 +28,11 @@ type fakeKernel struct {
 	denials  []policy.Denial
 }
 
-func (k *fakeKernel) Detour(netip.AddrPort, netip.Addr, policy.Protocol) (policy.Sighting, error) {
-	return policy.Sighting{}, errors.New("not redirected")
+func (k *fakeKernel) Detour(netip.AddrPort, netip.Addr, policy.Protocol) (policy.Flow, error) {
+	return policy.Flow{}, errors.New("not redirected")
 }
 
-func (k *fakeKernel) Standing(*policy.Sighting) (policy.Standing, error) { return k.standing, k.err }
+func (k *fakeKernel) Standing(*policy.Flow) (policy.Standing, error) { return k.standing, k.err }
 
 func (k *fakeKernel) Admit(_, _ netip.Addr, peers []policy.ID, _ time.Duration) error {
 	k.admitted = append(k.admitted, peers...)
@@ -44,7 +44,7 @@ func (k *fakeKernel) RecordAnswer(_ netip.Addr, name string, _ []netip.Addr, _ t
 	return nil
 }
 
-func (k *fakeKernel) Deny(_ policy.Sighting, how policy.Denial) error {
+func (k *fakeKernel) Deny(_ policy.Flow, how policy.Denial) error {
 	k.denials = append(k.denials, how)
 	return nil
 }

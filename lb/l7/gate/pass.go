@@ -47,7 +47,7 @@ func (g *Gate) Detour(from netip.AddrPort, at netip.Addr, protocol policy.Protoc
 
 // Verdict is the current policy decision for a connection.
 type Verdict struct {
-	policy.Sighting
+	policy.Flow
 	enforced, audited policy.Permit
 	sets              []*policy.Set
 	kernel            Kernel
@@ -90,11 +90,11 @@ func (p *Pass) evaluate(backend netip.AddrPort) (v *Verdict, err error) {
 		return nil, err
 	}
 	if p.at.IsValid() {
-		if v.Sighting, err = v.kernel.Detour(p.from, p.at, p.protocol); err != nil {
+		if v.Flow, err = v.kernel.Detour(p.from, p.at, p.protocol); err != nil {
 			return nil, err
 		}
 	}
-	s, err := v.kernel.Standing(&v.Sighting)
+	s, err := v.kernel.Standing(&v.Flow)
 	if err != nil {
 		return nil, err
 	}
@@ -169,7 +169,7 @@ func (v *Verdict) Refused() { v.count(policy.Refused) }
 
 func (v *Verdict) count(how policy.Denial) {
 	if v.kernel != nil {
-		_ = v.kernel.Deny(v.Sighting, how) // A failure loses only a counter increment.
+		_ = v.kernel.Deny(v.Flow, how) // A failure loses only a counter increment.
 	}
 }
 
@@ -239,6 +239,6 @@ func (v *Verdict) currentSets() (policy.Standing, error) {
 	if kernel, ok := v.kernel.(setReader); ok {
 		return kernel.SetsOf(v.Pod)
 	}
-	sighting := v.Sighting
-	return v.kernel.Standing(&sighting)
+	flow := v.Flow
+	return v.kernel.Standing(&flow)
 }

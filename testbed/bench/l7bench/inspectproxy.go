@@ -63,13 +63,13 @@ func runInspectingProxy(dir string) error {
 // onePod presents every connection as egress of a pod with the inspecting set.
 type onePod struct{}
 
-func (onePod) Detour(from netip.AddrPort, _ netip.Addr, protocol policy.Protocol) (policy.Sighting, error) {
-	return policy.Sighting{Pod: from.Addr(), Protocol: protocol}, nil
+func (onePod) Detour(from netip.AddrPort, _ netip.Addr, protocol policy.Protocol) (policy.Flow, error) {
+	return policy.Flow{Pod: from.Addr(), Protocol: protocol}, nil
 }
 
-func (onePod) Standing(*policy.Sighting) (policy.Standing, error) {
+func (onePod) Standing(*policy.Flow) (policy.Standing, error) {
 	return policy.Standing{Set: inspectingSet}, nil
 }
 
 func (onePod) Admit(_, _ netip.Addr, _ []policy.ID, _ time.Duration) error { return nil }
-func (onePod) Deny(policy.Sighting, policy.Denial) error                   { return nil }
+func (onePod) Deny(policy.Flow, policy.Denial) error                       { return nil }

@@ -51,11 +51,11 @@ const (
 	compareEvery = 5
 )
 
-// verdict is the reason to avoid UDP. Its values are part of the protocol.
-type verdict uint8
+// avoidReason is the reason to avoid UDP. Its values are part of the protocol.
+type avoidReason uint8
 
 const (
-	udpFine verdict = iota
+	udpFine avoidReason = iota
 	udpLossy
 	udpPoliced
 )
@@ -100,7 +100,7 @@ const (
 // choice is the state of the decision. The zero value uses UDP.
 type choice struct {
 	now     time.Duration
-	verdict verdict
+	verdict avoidReason
 	// testLoss is the loss behind the verdict.
 	testLoss float64
 
@@ -336,7 +336,7 @@ func (c *choice) continueUDP(s sample) {
 }
 
 // conclude ends a test and schedules the next.
-func (c *choice) conclude(v verdict) {
+func (c *choice) conclude(v avoidReason) {
 	switch b := &c.backoff[c.cause]; {
 	case v == udpFine && c.verdict == udpFine:
 		limit := maxPause

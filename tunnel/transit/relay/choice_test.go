@@ -152,7 +152,7 @@ func TestBadUDPIsAvoidedUntilItRecovers(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		network
-		want verdict
+		want avoidReason
 	}{
 		{"20% loss", lossy, udpLossy},
 		{"20% loss without traffic", lossy.with(func(n *network) { n.demand = 0 }), udpLossy},
@@ -296,7 +296,7 @@ func TestFlappingBacksOff(t *testing.T) {
 }
 
 func TestVerdictsArePassedOnOnce(t *testing.T) {
-	link := func(v verdict, relayed, up bool) *path {
+	link := func(v avoidReason, relayed, up bool) *path {
 		p := &path{ctx: t.Context()}
 		p.up.Store(up)
 		p.meter.heard.Store(&wire.PingBody{Verdict: uint8(v), Relayed: relayed, Loss: 2000})
@@ -304,7 +304,7 @@ func TestVerdictsArePassedOnOnce(t *testing.T) {
 	}
 	for name, c := range map[string]struct {
 		link         *path
-		acts, passes verdict
+		acts, passes avoidReason
 	}{
 		"a hub's own":    {link(udpPoliced, false, true), udpPoliced, udpPoliced},
 		"a relayed one":  {link(udpLossy, true, true), udpLossy, udpFine},
@@ -312,7 +312,7 @@ func TestVerdictsArePassedOnOnce(t *testing.T) {
 		"none heard yet": {&path{ctx: t.Context()}, udpFine, udpFine},
 	} {
 		announce, all := combine(quality{}, []*path{c.link})
-		if all.verdict != c.acts || verdict(announce.Verdict) != c.passes || announce.Relayed != (c.passes != udpFine) {
+		if all.verdict != c.acts || avoidReason(announce.Verdict) != c.passes || announce.Relayed != (c.passes != udpFine) {
 			t.Errorf("%s: acts on %+v and announces %+v", name, all, announce)
 		}
 	}

@@ -55,7 +55,7 @@ func parseReaches(b []byte) *reaches {
 		r := &all[b[0]]
 		value := binary.BigEndian.Uint16(b[2:])
 		if b[1]&qualityFlag != 0 {
-			r.udp = quality{min(verdict(b[1]&^qualityFlag), udpPoliced), wire.Fraction(value)}
+			r.udp = quality{min(avoidReason(b[1]&^qualityFlag), udpPoliced), wire.Fraction(value)}
 		} else if b[1] == 0 {
 			r.why = detourState(value)
 		} else {

@@ -10,7 +10,7 @@ import (
 
 // quality is what is known about UDP between two clusters.
 type quality struct {
-	verdict verdict
+	verdict avoidReason
 	loss    wire.Fraction
 }
 
@@ -116,7 +116,7 @@ func combine(own quality, links []*path) (announce wire.PingBody, all quality) {
 		if heard == nil || !link.working() {
 			continue
 		}
-		theirs := quality{min(verdict(heard.Verdict), udpPoliced), heard.Loss}
+		theirs := quality{min(avoidReason(heard.Verdict), udpPoliced), heard.Loss}
 		all = all.worse(theirs)
 		if !heard.Relayed {
 			passOn = passOn.worse(theirs)

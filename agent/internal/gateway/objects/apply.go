@@ -57,8 +57,8 @@ func readFile(r *http.Request) ([]gateway.Object, error) {
 // read returns the newest objects, because the watch may lag.
 func (o *Objects) read(ctx context.Context) (view, error) {
 	c, err := o.stored.Read(ctx)
-	if err == nil && o.stored.Stranded() {
-		err = api.Conflict("%s; nothing was changed", o.strandedMessage())
+	if err == nil && o.stored.BothCopiesLost() {
+		err = api.Conflict("%s; nothing was changed", o.copiesLostMessage())
 	}
 	return viewOf(c, standing.Current), err
 }

@@ -64,8 +64,8 @@ func (o *Objects) save(c durable.Copy) {
 
 // Losses describes the objects that etcd has lost and does not get back.
 func (o *Objects) Losses() []string {
-	if o.stored.Stranded() {
-		return []string{o.strandedMessage()}
+	if o.stored.BothCopiesLost() {
+		return []string{o.copiesLostMessage()}
 	}
 	if err := o.stored.Failure(); err != nil {
 		return []string{fmt.Sprintf("etcd lacks gateway objects that this node has, and rejects them: %v", err)}
@@ -76,7 +76,7 @@ func (o *Objects) Losses() []string {
 	return nil
 }
 
-func (o *Objects) strandedMessage() string {
+func (o *Objects) copiesLostMessage() string {
 	return fmt.Sprintf("this node and etcd have both lost the gateway objects: start the other nodes' agents, or restore "+
 		"a backup; to give up all routes and access controls, remove %s* and restart the agent", o.cfg.File)
 }

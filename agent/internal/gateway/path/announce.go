@@ -70,8 +70,8 @@ type outcome struct {
 	// since is when the address last gained or lost an announcer. It is zero if it
 	// has had one since the first election.
 	since time.Time
-	// standIn is true if the first choice is another node, which is not ready.
-	standIn bool
+	// isFallback is true if the first choice is another node, which is not ready.
+	isFallback bool
 }
 
 // advert schedules the packets for an address that this node has taken or given up.
@@ -157,7 +157,7 @@ func (a *announcer) elect(read statedb.ReadTxn, p plan, n node, settling bool, n
 		o := a.decide(c, members, now)
 		elected[address] = o
 		vacant := o.node == "" && !a.waitUntil(o.since.Add(vacancyTime), now)
-		if vacant && o.standIn {
+		if vacant && o.isFallback {
 			a.problems = append(a.problems, fmt.Sprintf("%s of %s is not announced, because no node is ready to "+
 				"serve it; check the status and the links of the cluster's nodes", address, owners[address]))
 		}
@@ -181,7 +181,7 @@ func (a *announcer) decide(c claim, members []member, now time.Time) (o outcome)
 	o.node, o.rivals = elect(c, members)
 	// Only these two cases need the second election.
 	if o.node == "" || o.node == a.cfg.Node.Name {
-		o.standIn = favorite(c, members) != o.node
+		o.isFallback = favorite(c, members) != o.node
 	}
 	o.since = last.since
 	if (had && (last.node == "") != (o.node == "")) || (!had && o.node == "") {
@@ -274,7 +274,7 @@ func (a *announcer) wanted(p plan, settling bool, now time.Time) (want []datapat
 	for address, o := range a.elected {
 		held := all[address]
 		take := o.node == a.cfg.Node.Name
-		if take && held == nil && o.standIn {
+		if take && held == nil && o.isFallback {
 			take = !a.waitUntil(o.since.Add(favoriteWait), now)
 		}
 		ready := !p.proxied[address] || a.own.Gateways != gossip.NotReady

@@ -14,7 +14,7 @@ import (
 
 // This file is about access controls that one cluster has and another lacks.
 
-func (k *Keeper) noteWithheld(f lb.Frontend, gone bool) {
+func (k *Watcher) noteWithheld(f lb.Frontend, gone bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if gone || f.Withheld == "" {
@@ -28,7 +28,7 @@ func (k *Keeper) noteWithheld(f lb.Frontend, gone bool) {
 }
 
 // withheldBackends returns the IPs that each port must have no connection to.
-func (k *Keeper) withheldBackends() map[routing.ServicePort]map[netip.Addr]bool {
+func (k *Watcher) withheldBackends() map[routing.ServicePort]map[netip.Addr]bool {
 	all := map[routing.ServicePort]map[netip.Addr]bool{}
 	read := k.cfg.Tables.DB.ReadTxn()
 	for _, f := range k.withheld {
@@ -47,7 +47,7 @@ func (k *Keeper) withheldBackends() map[routing.ServicePort]map[netip.Addr]bool 
 }
 
 // Withheld describes the peers' backends that this cluster may not use.
-func (k *Keeper) Withheld() (problems []string) {
+func (k *Watcher) Withheld() (problems []string) {
 	k.mu.Lock()
 	withheld := slices.Collect(maps.Values(k.withheld))
 	k.mu.Unlock()

@@ -13,7 +13,7 @@ import (
 // maxNamed is the number of ports that status names for one cause.
 const maxNamed = 5
 
-func (k *Keeper) snapshot() (frontends []lb.Frontend, rulesErr, resetErr error) {
+func (k *Watcher) snapshot() (frontends []lb.Frontend, rulesErr, resetErr error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return slices.Collect(maps.Values(k.frontends)), k.rulesErr, k.resetErr
@@ -24,7 +24,7 @@ func portOf(f lb.Frontend) routing.ServicePort {
 }
 
 // Closed describes the ports that reject all connections or requests, each with its cause.
-func (k *Keeper) Closed() (problems []string) {
+func (k *Watcher) Closed() (problems []string) {
 	frontends, _, _ := k.snapshot()
 	causes := map[routing.ServicePort]string{}
 	outage := k.cfg.ProxyOutage()
@@ -62,7 +62,7 @@ func (k *Keeper) Closed() (problems []string) {
 
 // Bypasses describes the ways past access controls that this node knows of and
 // cannot close.
-func (k *Keeper) Bypasses() (problems []string) {
+func (k *Watcher) Bypasses() (problems []string) {
 	frontends, rulesErr, resetErr := k.snapshot()
 	if names := k.unexposedServices(); len(names) > 0 && rulesErr != nil {
 		problems = append(problems, "kube-proxy may serve the excluded addresses of "+some(names)+": "+rulesErr.Error())
@@ -94,7 +94,7 @@ func (k *Keeper) Bypasses() (problems []string) {
 	return problems
 }
 
-func (k *Keeper) unexposedServices() (names []string) {
+func (k *Watcher) unexposedServices() (names []string) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for name := range k.unexposed {

@@ -31,7 +31,7 @@ const (
 	retryInterval = time.Second
 )
 
-// Config configures a [Keeper].
+// Config configures a [Watcher].
 type Config struct {
 	Tables  *table.Tables
 	Cluster string
@@ -49,8 +49,8 @@ type Config struct {
 	Log     *slog.Logger
 }
 
-// Keeper follows the restricted frontends.
-type Keeper struct {
+// Watcher follows the restricted frontends.
+type Watcher struct {
 	cfg Config
 
 	// These belong to Run. unswept holds the frontends that may have connections at
@@ -71,9 +71,9 @@ type Keeper struct {
 	unexposed map[lb.Name][]lb.FrontendKey
 }
 
-// New returns a Keeper that has read nothing yet.
-func New(cfg Config) *Keeper {
-	return &Keeper{
+// New returns a Watcher that has read nothing yet.
+func New(cfg Config) *Watcher {
+	return &Watcher{
 		cfg: cfg, rulesStale: true, unswept: map[lb.FrontendKey]struct{}{}, frontends: map[lb.FrontendKey]lb.Frontend{},
 		withheld: map[lb.FrontendKey]lb.Frontend{}, sidecars: map[string]struct{}{},
 		unexposed: map[lb.Name][]lb.FrontendKey{},
@@ -81,7 +81,7 @@ func New(cfg Config) *Keeper {
 }
 
 // Run works until ctx is done.
-func (k *Keeper) Run(ctx context.Context) error {
+func (k *Watcher) Run(ctx context.Context) error {
 	follow := table.NewFollow(k.cfg.Tables,
 		table.Each(k.cfg.Tables.Frontends, k.onFrontend), table.Each(k.cfg.Tables.Endpoints, k.onEndpoint),
 		table.Each(k.cfg.Tables.Services, k.onService))
@@ -96,7 +96,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 	})
 }
 
-func (k *Keeper) onFrontend(_ statedb.ReadTxn, f lb.Frontend, gone bool) error {
+func (k *Watcher) onFrontend(_ statedb.ReadTxn, f lb.Frontend, gone bool) error {
 	k.noteWithheld(f, gone)
 	_, was := k.frontends[f.FrontendKey]
 	is := f.Restricted && !gone
@@ -120,7 +120,7 @@ func (k *Keeper) onFrontend(_ statedb.ReadTxn, f lb.Frontend, gone bool) error {
 	return nil
 }
 
-func (k *Keeper) onService(_ statedb.ReadTxn, s lb.Service, gone bool) error {
+func (k *Watcher) onService(_ statedb.ReadTxn, s lb.Service, gone bool) error {
 	if gone {
 		s.Unexposed = nil
 	}
@@ -139,7 +139,7 @@ func (k *Keeper) onService(_ statedb.ReadTxn, s lb.Service, gone bool) error {
 	return nil
 }
 
-func (k *Keeper) onEndpoint(_ statedb.ReadTxn, e identity.Endpoint, gone bool) error {
+func (k *Watcher) onEndpoint(_ statedb.ReadTxn, e identity.Endpoint, gone bool) error {
 	delete(k.sidecars, e.ID())
 	if e.Sidecar && !gone {
 		k.sidecars[e.ID()] = struct{}{}
@@ -147,7 +147,7 @@ func (k *Keeper) onEndpoint(_ statedb.ReadTxn, e identity.Endpoint, gone bool) e
 	return nil
 }
 
-func (k *Keeper) publishBypasses(ctx context.Context) {
+func (k *Watcher) publishBypasses(ctx context.Context) {
 	var open []identity.Bypass
 	if len(k.frontends) > 0 {
 		if len(k.sidecars) > 0 {
@@ -163,7 +163,7 @@ func (k *Keeper) publishBypasses(ctx context.Context) {
 	}
 }
 
-func (k *Keeper) writeRules(read statedb.ReadTxn) {
+func (k *Watcher) writeRules(read statedb.ReadTxn) {
 	if !k.rulesStale {
 		return
 	}
@@ -196,7 +196,7 @@ func (k *Keeper) writeRules(read statedb.ReadTxn) {
 	k.rulesErr = err
 }
 
-func (k *Keeper) isNodePort(read statedb.ReadTxn, f lb.Frontend) bool {
+func (k *Watcher) isNodePort(read statedb.ReadTxn, f lb.Frontend) bool {
 	services := k.cfg.Tables.Services
 	key := services.Key(lb.Service{Cluster: k.cfg.Cluster, Name: f.ServicePort.Service})
 	row, _, ok := services.Get(read, services.ByKey(key))
@@ -211,7 +211,7 @@ func (k *Keeper) isNodePort(read statedb.ReadTxn, f lb.Frontend) bool {
 
 // sweep resets the connections at L4, once the kernel admits no new ones. It returns
 // when to call it again, or the zero time.
-func (k *Keeper) sweep(ctx context.Context, read statedb.ReadTxn) (again time.Time) {
+func (k *Watcher) sweep(ctx context.Context, read statedb.ReadTxn) (again time.Time) {
 	frontends := k.cfg.Tables.Frontends
 	applied := false
 	for key := range k.unswept {
@@ -241,7 +241,7 @@ func (k *Keeper) sweep(ctx context.Context, read statedb.ReadTxn) (again time.Ti
 	return again
 }
 
-func (k *Keeper) reset(ctx context.Context) (failed bool) {
+func (k *Watcher) reset(ctx context.Context) (failed bool) {
 	withheld := k.withheldBackends()
 	n, err := k.cfg.Reset(ctx, func(key lb.FrontendKey, backend netip.AddrPort) bool {
 		if f, restricted := k.frontends[key]; restricted {

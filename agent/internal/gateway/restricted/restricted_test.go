@@ -29,9 +29,9 @@ var (
 	pod       = netip.MustParseAddrPort("10.1.1.5:8080")
 )
 
-// node is a Keeper with a fake kernel, and a restricted Service with a node port.
+// node is a Watcher with a fake kernel, and a restricted Service with a node port.
 type node struct {
-	*Keeper
+	*Watcher
 	tables *table.Tables
 
 	mu     sync.Mutex
@@ -50,7 +50,7 @@ func (n *node) with(f func()) {
 
 func start(t *testing.T, cilium bool, rulesErr error) *node {
 	n := &node{tables: tabletest.New(t), err: rulesErr}
-	n.Keeper = New(Config{
+	n.Watcher = New(Config{
 		Tables: n.tables, Cluster: "east", Cilium: cilium, Log: slog.New(slog.DiscardHandler),
 		Complete:    func() bool { return true },
 		Publish:     func(_ context.Context, open []identity.Bypass) { n.with(func() { n.open = open }) },

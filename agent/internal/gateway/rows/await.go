@@ -11,10 +11,10 @@ import (
 )
 
 const (
-	// A node that has saved rows waits listPatience for etcd's, or failingPatience
+	// A node that has saved rows waits listTimeout for etcd's, or failingTimeout
 	// while etcd reports errors.
-	listPatience, failingPatience = 5 * time.Second, 500 * time.Millisecond
-	awaitPoll                     = 5 * time.Millisecond
+	listTimeout, failingTimeout = 5 * time.Second, 500 * time.Millisecond
+	awaitPoll                   = 5 * time.Millisecond
 )
 
 // unknownFile exists while Config.File may lack access controls. It is empty, so that it
@@ -41,7 +41,7 @@ func (r *Rows) Await(ctx context.Context) bool {
 	defer r.blocking.Store(false)
 	for began := time.Now(); !r.trustworthy(); {
 		waited := time.Since(began)
-		if !unknown && (waited >= listPatience || (waited >= failingPatience && r.cfg.Store.Status().LastError != "")) {
+		if !unknown && (waited >= listTimeout || (waited >= failingTimeout && r.cfg.Store.Status().LastError != "")) {
 			return true
 		}
 		wait.Sleep(ctx, max(awaitPoll, min(waited/20, time.Second/10)))

@@ -253,7 +253,7 @@ func (r *Rows) Problems() (problems []string) {
 		problems = append(problems, fmt.Sprintf("%d more gateway rows are ignored", more))
 	}
 
-	held := !r.heldSince.IsZero() && time.Since(r.heldSince) > heldPatience && r.cfg.Store.Status().Connected
+	held := !r.heldSince.IsZero() && time.Since(r.heldSince) > heldTimeout && r.cfg.Store.Status().Connected
 	switch {
 	case !r.blocking.Load():
 	case r.state.IsListed() && r.distrust:

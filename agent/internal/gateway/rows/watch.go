@@ -15,9 +15,9 @@ import (
 // An etcd that was restored, or refilled by a stale node, has rows that look complete but
 // lack the newest access controls. So every listing must first prove to be up to date.
 
-// heldPatience is how long that may take before status reports it, and before a starting
+// heldTimeout is how long that may take before status reports it, and before a starting
 // agent falls back on its journal.
-const heldPatience = time.Second
+const heldTimeout = time.Second
 
 // Run keeps the tables in sync with etcd until ctx is done.
 func (r *Rows) Run(ctx context.Context) error {
@@ -45,7 +45,7 @@ func (r *Rows) awaitSource(ctx context.Context) bool {
 	}
 
 	r.hold()
-	fallback := time.AfterFunc(heldPatience, func() {
+	fallback := time.AfterFunc(heldTimeout, func() {
 		if r.cfg.Store.Status().Connected { // Otherwise the follower decides when to restore.
 			r.restoreOrLog()
 		}

@@ -53,7 +53,7 @@ The binary does the same when invoked as ` + cni.Name + `, for example through a
 
 func cniPlugin() *cni.Plugin {
 	return &cni.Plugin{
-		Version: version.Current(), Patience: cni.DefaultPatience, Remove: datapath.DeletePodEnd,
+		Version: version.Current(), RetryTimeout: cni.DefaultRetryTimeout, Remove: datapath.DeletePodEnd,
 		Look: lookAtInterface,
 	}
 }

@@ -37,7 +37,7 @@ func (t *Table) Failovers() (messages []string) {
 	for _, p := range t.Ports() {
 		// What fails in every cluster is the application's business alone.
 		findings, moved := p.findings()
-		findings = slices.DeleteFunc(findings, func(f results.Finding) bool {
+		findings = slices.DeleteFunc(findings, func(f results.FailingCluster) bool {
 			return f.State == results.Returning || (f.State == results.Suspected && len(f.AlsoFailing) > 0)
 		})
 		if len(findings) == 0 {

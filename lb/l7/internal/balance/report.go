@@ -48,7 +48,7 @@ func (p *Port) FailingClusters() (clusters []string) {
 }
 
 // findings is the tracker's summary, unless no other cluster could matter.
-func (p *Port) findings() (findings []results.Finding, moved map[string]float64) {
+func (p *Port) findings() (findings []results.FailingCluster, moved map[string]float64) {
 	if !p.Base().results.Steering() || (len(clustersOf(p.Endpoints())) < 2 && p.Route().Excluded == "") {
 		return nil, nil
 	}
@@ -57,13 +57,13 @@ func (p *Port) findings() (findings []results.Finding, moved map[string]float64)
 	// A cluster without a share has seen only retries of what failed elsewhere, or has
 	// become unreachable since. Neither explains where requests go.
 	planned, _, _ := p.plannedShares()
-	return slices.DeleteFunc(findings, func(f results.Finding) bool {
+	return slices.DeleteFunc(findings, func(f results.FailingCluster) bool {
 		return f.State == results.Suspected && planned[f.Cluster] == 0 && moved[f.Cluster] == 0
 	}), moved
 }
 
 // explain says which clusters fail requests, and what keeps those from moving.
-func (p *Port) explain(findings []results.Finding) string {
+func (p *Port) explain(findings []results.FailingCluster) string {
 	var parts, named []string
 	for _, f := range findings {
 		switch {
@@ -81,7 +81,7 @@ func (p *Port) explain(findings []results.Finding) string {
 	return strings.Join(parts, "; ")
 }
 
-func (p *Port) obstacle(f results.Finding) string {
+func (p *Port) obstacle(f results.FailingCluster) string {
 	plan := p.plan.Load()
 	switch {
 	case len(f.AlsoFailing) > 0:

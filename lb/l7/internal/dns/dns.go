@@ -50,8 +50,8 @@ type Proxy struct {
 	closed  bool
 }
 
-// verdict is the subset of gate.Verdict that the proxy uses.
-type verdict interface {
+// queryPolicy is the subset of gate.Verdict that the proxy uses.
+type queryPolicy interface {
 	Allows(*policy.Said) bool
 	Refused()
 	HasServerNames() bool
@@ -60,7 +60,7 @@ type verdict interface {
 
 // checkQuery reports whether a query may be forwarded. For a denied query it also
 // returns the response, if there is one.
-func checkQuery(v verdict, query []byte) (allowed bool, refusal []byte) {
+func checkQuery(v queryPolicy, query []byte) (allowed bool, refusal []byte) {
 	var m dns.Msg
 	var said policy.Said
 	readable := m.Unpack(query) == nil && !m.Response
@@ -79,7 +79,7 @@ func checkQuery(v verdict, query []byte) (allowed bool, refusal []byte) {
 
 // admitResponse admits the addresses of a response, and returns the response for the
 // client.
-func (p *Proxy) admitResponse(v verdict, response []byte) []byte {
+func (p *Proxy) admitResponse(v queryPolicy, response []byte) []byte {
 	var m dns.Msg
 	if m.Unpack(response) != nil || !m.Response || len(m.Question) != 1 {
 		return response

@@ -29,11 +29,11 @@ type fixture struct {
 	dialed                      sync.Map // of net.Conn
 }
 
-func (f *fixture) Detour(_ netip.AddrPort, _ netip.Addr, p policy.Protocol) (policy.Sighting, error) {
-	return policy.Sighting{Protocol: p, Port: 53}, nil
+func (f *fixture) Detour(_ netip.AddrPort, _ netip.Addr, p policy.Protocol) (policy.Flow, error) {
+	return policy.Flow{Protocol: p, Port: 53}, nil
 }
 
-func (f *fixture) Standing(*policy.Sighting) (policy.Standing, error) {
+func (f *fixture) Standing(*policy.Flow) (policy.Standing, error) {
 	return policy.Standing{Set: f.set.ID}, nil
 }
 
@@ -42,7 +42,7 @@ func (f *fixture) Admit(_, _ netip.Addr, _ []policy.ID, _ time.Duration) error {
 	return nil
 }
 
-func (f *fixture) Deny(policy.Sighting, policy.Denial) error {
+func (f *fixture) Deny(policy.Flow, policy.Denial) error {
 	f.denied.Add(1)
 	return nil
 }

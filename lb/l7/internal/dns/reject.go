@@ -16,7 +16,7 @@ import (
 // only NXDOMAIN makes all of them go on to the next: after REFUSED, musl times
 // out and gives up, and glibc skips the remaining domains. The response has no
 // SOA record, so it is not cached (RFC 2308, section 5).
-func rejection(v verdict, query *dns.Msg, name string) []byte {
+func rejection(v queryPolicy, query *dns.Msg, name string) []byte {
 	response := new(dns.Msg).SetRcode(query, dns.RcodeRefused)
 	if fromSearchList(v, name) {
 		response.Rcode = dns.RcodeNameError
@@ -50,7 +50,7 @@ var searchSuffixes = []string{".cluster.local.", ".internal.", ".internal.clouda
 
 // fromSearchList reports whether name ends in a well-known search domain, or
 // is an allowed name followed by any domain.
-func fromSearchList(v verdict, name string) bool {
+func fromSearchList(v queryPolicy, name string) bool {
 	lower := strings.ToLower(name)
 	if strings.Contains(lower, ".svc.") ||
 		slices.ContainsFunc(searchSuffixes, func(s string) bool { return strings.HasSuffix(lower, s) }) {

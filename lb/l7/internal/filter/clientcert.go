@@ -92,11 +92,11 @@ func namesOf(cas string) *x509.CertPool {
 // verdicts caches the results for a connection's certificate, newest last.
 type verdicts struct {
 	mu   sync.Mutex
-	list []*verdict
+	list []*chainResult
 }
 
-// verdict is the result of one filter for one certificate chain.
-type verdict struct {
+// chainResult is the result of one filter for one certificate chain.
+type chainResult struct {
 	filter [sha256.Size]byte
 	until  time.Time
 	result certificateResult
@@ -104,10 +104,10 @@ type verdict struct {
 	headers []exchange.Edit
 }
 
-func (vs *verdicts) of(t *trust, chain []*x509.Certificate, now time.Time) *verdict {
+func (vs *verdicts) of(t *trust, chain []*x509.Certificate, now time.Time) *chainResult {
 	vs.mu.Lock()
 	defer vs.mu.Unlock()
-	i := slices.IndexFunc(vs.list, func(v *verdict) bool { return v.filter == t.key })
+	i := slices.IndexFunc(vs.list, func(v *chainResult) bool { return v.filter == t.key })
 	switch {
 	case i >= 0 && now.Before(vs.list[i].until):
 		return vs.list[i]
@@ -116,7 +116,7 @@ func (vs *verdicts) of(t *trust, chain []*x509.Certificate, now time.Time) *verd
 	case len(vs.list) == maxVerdicts:
 		vs.list = slices.Delete(vs.list, 0, 1)
 	}
-	v := &verdict{filter: t.key}
+	v := &chainResult{filter: t.key}
 	v.result, v.until = t.check(chain, now)
 	if v.result.admits() {
 		v.headers = certificateHeaders(t.ClientCertificate, chain, v.result)

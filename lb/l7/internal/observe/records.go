@@ -87,7 +87,7 @@ func (o *Observer) serviceOf(r *exchange.Record) lb.Name {
 }
 
 // setOriginal replaces the addresses of a policy's redirect with the real ones.
-func setOriginal(out *proxyrecord.Record, s *policy.Sighting) {
+func setOriginal(out *proxyrecord.Record, s *policy.Flow) {
 	out.Redirected = true
 	out.Ingress = s.Direction == policy.Ingress
 	out.Service = lb.Name{}

@@ -95,8 +95,8 @@ func (e *episode) add(r *Report, now time.Time) (over bool) {
 	return e.lead.add(failed, now)
 }
 
-// convicts reports whether the failures are more than chance, given the usual rate.
-func (e *episode) convicts(usual float64, now time.Time) bool {
+// exceedsThreshold reports whether the failures are more than chance, given the usual rate.
+func (e *episode) exceedsThreshold(usual float64, now time.Time) bool {
 	if e.size < requiredLead(usual) {
 		return false
 	}

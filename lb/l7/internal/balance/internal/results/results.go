@@ -171,7 +171,7 @@ func (c *Cluster) record(r *Report, now time.Time) (excused bool) {
 	switch over := e.add(r, now); {
 	case over:
 		c.endEpisode()
-	case !r.Result.failed() || !e.convicts(c.usual.value(), now):
+	case !r.Result.failed() || !e.exceedsThreshold(c.usual.value(), now):
 	case e.isOneBadPath():
 		c.endEpisode()
 	default:

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// Finding describes a cluster that fails requests, for users.
-type Finding struct {
+// FailingCluster describes a cluster that fails requests, for users.
+type FailingCluster struct {
 	Cluster string
 	State   State
 	// Stuck means that there is no other cluster to test. AlsoFailing lists those that
@@ -20,7 +20,7 @@ type Finding struct {
 
 // Summary returns a finding for each failing cluster, sorted by name. If requests have
 // moved, it also returns the clusters' recent shares.
-func (t *Tracker) Summary(now time.Time) (findings []Finding, shares map[string]float64) {
+func (t *Tracker) Summary(now time.Time) (findings []FailingCluster, shares map[string]float64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.expire(now)
@@ -30,9 +30,9 @@ func (t *Tracker) Summary(now time.Time) (findings []Finding, shares map[string]
 			findings = append(findings, f)
 		}
 	}
-	slices.SortFunc(findings, func(a, b Finding) int { return strings.Compare(a.Cluster, b.Cluster) })
+	slices.SortFunc(findings, func(a, b FailingCluster) int { return strings.Compare(a.Cluster, b.Cluster) })
 
-	if !slices.ContainsFunc(findings, func(f Finding) bool { return f.State != Suspected }) {
+	if !slices.ContainsFunc(findings, func(f FailingCluster) bool { return f.State != Suspected }) {
 		return findings, nil
 	}
 
@@ -48,7 +48,7 @@ func (t *Tracker) Summary(now time.Time) (findings []Finding, shares map[string]
 }
 
 // finding describes the verdict that has moved requests, or else the first.
-func (c *Cluster) finding(now time.Time) (f Finding, found bool) {
+func (c *Cluster) finding(now time.Time) (f FailingCluster, found bool) {
 	var first *verdict
 	for _, v := range c.verdicts {
 		if v.state == Suspected && v.isExcused(now) {
@@ -59,10 +59,10 @@ func (c *Cluster) finding(now time.Time) (f Finding, found bool) {
 		}
 	}
 	if first == nil {
-		return Finding{}, false
+		return FailingCluster{}, false
 	}
 
-	f = Finding{Cluster: c.Name, State: first.state, Stuck: first.stuck}
+	f = FailingCluster{Cluster: c.Name, State: first.state, Stuck: first.stuck}
 	for _, other := range first.comparisons {
 		if other.failsToo() || (!other.proven && len(other.cluster.verdicts) > 0) {
 			f.AlsoFailing = append(f.AlsoFailing, other.cluster.Name)

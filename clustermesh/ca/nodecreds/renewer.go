@@ -63,8 +63,8 @@ type Issuer interface {
 // the old ones, so the agent must restart.
 var ErrChanged = errors.New("the node has new etcd credentials")
 
-// Keeper gets, stores and renews a node's certificate.
-type Keeper struct {
+// Renewer gets, stores and renews a node's certificate.
+type Renewer struct {
 	Files         Files
 	Cluster, Node string
 	Claims        Claims
@@ -90,7 +90,7 @@ const (
 )
 
 // Obtain returns once the node has a credential. One from an earlier run will do.
-func (k *Keeper) Obtain(ctx context.Context) error {
+func (k *Renewer) Obtain(ctx context.Context) error {
 	for pause := firstPause; !k.Files.Exist(); pause = min(2*pause, longestPause/4) {
 		if k.Renew(ctx) != nil && !wait.Sleep(ctx, pause) {
 			return ctx.Err()
@@ -100,7 +100,7 @@ func (k *Keeper) Obtain(ctx context.Context) error {
 }
 
 // Renew gets a new key and certificate.
-func (k *Keeper) Renew(ctx context.Context) error {
+func (k *Renewer) Renew(ctx context.Context) error {
 	k.renewing.Lock()
 	defer k.renewing.Unlock()
 	changed, err := k.renew(ctx)
@@ -119,7 +119,7 @@ func sameFailure(old, now error) bool {
 	return old != nil && (old.Error() == now.Error() || (errors.Is(old, errClockSkew) && errors.Is(now, errClockSkew)))
 }
 
-func (k *Keeper) renew(ctx context.Context) (changed bool, err error) {
+func (k *Renewer) renew(ctx context.Context) (changed bool, err error) {
 	k.restorePrevious()
 	if k.csr == nil {
 		if k.csr, k.key, err = pki.NewRequest(); err != nil {
@@ -162,7 +162,7 @@ var errClockSkew = errors.New("the clocks of this node and the CA holder differ"
 
 // restorePrevious recovers from a renewal under a wrong clock. Without Kubernetes,
 // only a valid certificate gets a new one.
-func (k *Keeper) restorePrevious() {
+func (k *Renewer) restorePrevious() {
 	switch restored, err := pki.RestorePrevious(k.Files.Pair(), k.Files.Pair(), k.Now()); {
 	case err != nil:
 		k.Log.Warn("failed to restore this node's previous etcd certificate", "error", err)
@@ -171,7 +171,7 @@ func (k *Keeper) restorePrevious() {
 	}
 }
 
-func (k *Keeper) store(r Response) error {
+func (k *Renewer) store(r Response) error {
 	if err := atomicfile.MkdirAll(string(k.Files), 0o700); err != nil {
 		return err
 	}
@@ -187,7 +187,7 @@ func (k *Keeper) store(r Response) error {
 // Run renews the certificate until ctx ends, or returns [ErrChanged]. It renews at
 // the start, since the node's claims may have changed, and whenever etcd is
 // unusable, since that may have lost the user or have a new CA.
-func (k *Keeper) Run(ctx context.Context, store kvstore.Store) error {
+func (k *Renewer) Run(ctx context.Context, store kvstore.Store) error {
 	var retryAt, lostSince time.Time
 	for pause, started := firstPause, false; ; {
 		status := store.Status()
@@ -216,19 +216,19 @@ func (k *Keeper) Run(ctx context.Context, store kvstore.Store) error {
 	}
 }
 
-func (k *Keeper) due() bool {
+func (k *Renewer) due() bool {
 	cert := k.leaf()
 	return cert == nil || pki.Due(cert, k.Now())
 }
 
 // leaf returns the certificate without the cost of loading its key, or nil.
-func (k *Keeper) leaf() *x509.Certificate {
+func (k *Renewer) leaf() *x509.Certificate {
 	text, _ := os.ReadFile(k.Files.Pair())
 	cert, _ := pki.ParseCert(text)
 	return cert
 }
 
-func (k *Keeper) lastFailure() error {
+func (k *Renewer) lastFailure() error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.failure
@@ -236,7 +236,7 @@ func (k *Keeper) lastFailure() error {
 
 // Problems reports a rejection, a wrong clock, or a failure to renew a certificate
 // that is due. An unreachable CA holder is otherwise harmless.
-func (k *Keeper) Problems() []string {
+func (k *Renewer) Problems() []string {
 	failure := k.lastFailure()
 	if failure == nil || (!errors.Is(failure, nodeapi.ErrDenied) && !errors.Is(failure, errClockSkew) && !k.due()) {
 		return nil

@@ -15,11 +15,11 @@ import (
 
 // A host reaches a Service that only peers declare at their cluster IPs. Those are
 // unusable if a Service CIDR has no alias, or if the guard rejects them. The Service
-// then gets a stand-in IP, which only this node knows. Unlike a local declaration,
+// then gets a synthetic IP, which only this node knows. Unlike a local declaration,
 // that needs no etcd, and leaves the peers' settings in force.
 
-// standIns allocates stand-in IPs.
-type standIns struct {
+// syntheticIPs allocates synthetic IPs.
+type syntheticIPs struct {
 	cidr   netip.Prefix
 	byName map[lb.Name]netip.Addr
 	taken  map[netip.Addr]bool
@@ -29,10 +29,10 @@ type standIns struct {
 	file      string
 }
 
-// EnableStandIns gives an IP from an IPv4 CIDR to peers' Services that have no
+// EnableSyntheticIPs gives an IP from an IPv4 CIDR to peers' Services that have no
 // usable one. Call it before Run.
-func (b *Deriver) EnableStandIns(cidr netip.Prefix, file string) {
-	s := &standIns{
+func (b *Deriver) EnableSyntheticIPs(cidr netip.Prefix, file string) {
+	s := &syntheticIPs{
 		cidr: cidr, file: file,
 		byName: map[lb.Name]netip.Addr{}, taken: map[netip.Addr]bool{}, displaced: map[netip.Addr]lb.Name{},
 	}
@@ -44,22 +44,22 @@ func (b *Deriver) EnableStandIns(cidr netip.Prefix, file string) {
 			s.displaced[ip] = name
 		}
 	}
-	b.standIns = s
+	b.synthetic = s
 }
 
-// withStandIn returns the arguments for lb.Resolve.
-func (b *Deriver) withStandIn(read statedb.ReadTxn, name lb.Name, view lb.ServiceView) (lb.ServiceView, lb.Guard) {
-	if b.standIns == nil {
+// withSyntheticIP returns the arguments for lb.Resolve.
+func (b *Deriver) withSyntheticIP(read statedb.ReadTxn, name lb.Name, view lb.ServiceView) (lb.ServiceView, lb.Guard) {
+	if b.synthetic == nil {
 		return view, b.guard
 	}
 	if len(view.Declared) == 0 {
-		b.standIns.release(name)
+		b.synthetic.release(name)
 	}
-	i := b.needsStandIn(read, view)
+	i := b.needsSyntheticIP(read, view)
 	if i < 0 {
 		return view, b.guard
 	}
-	ip, err := b.standIns.allocate(name)
+	ip, err := b.synthetic.allocate(name)
 	if err != nil { // The BPF maps fill up long before the CIDR.
 		return view, b.guard
 	}
@@ -73,9 +73,9 @@ func (b *Deriver) withStandIn(read statedb.ReadTxn, name lb.Name, view lb.Servic
 	}
 }
 
-// needsStandIn returns the index of a declaration that has lost its IPv4 address,
+// needsSyntheticIP returns the index of a declaration that has lost its IPv4 address,
 // or -1 if there is none or another will do.
-func (b *Deriver) needsStandIn(read statedb.ReadTxn, view lb.ServiceView) int {
+func (b *Deriver) needsSyntheticIP(read statedb.ReadTxn, view lb.ServiceView) int {
 	lost := -1
 	for i, s := range view.Declared {
 		usable := func(ip netip.Addr) bool { return ip.Is4() && b.guard(s.Cluster, ip) == "" }
@@ -96,7 +96,7 @@ func (b *Deriver) lacksAlias(read statedb.ReadTxn, cluster string) bool {
 	return ok && slices.ContainsFunc(peer.Object.Aliases, func(a identity.Alias) bool { return !a.Local.IsValid() })
 }
 
-func (s *standIns) allocate(name lb.Name) (netip.Addr, error) {
+func (s *syntheticIPs) allocate(name lb.Name) (netip.Addr, error) {
 	if ip, ok := s.byName[name]; ok {
 		return ip, nil
 	}
@@ -114,7 +114,7 @@ func (s *standIns) allocate(name lb.Name) (netip.Addr, error) {
 	return ip, nil
 }
 
-func (s *standIns) release(name lb.Name) {
+func (s *syntheticIPs) release(name lb.Name) {
 	ip := s.byName[name]
 	delete(s.byName, name)
 	delete(s.taken, ip)
@@ -124,7 +124,7 @@ func (s *standIns) release(name lb.Name) {
 	}
 }
 
-func (s *standIns) save() {
+func (s *syntheticIPs) save() {
 	data, _ := json.Marshal(s.displaced) // Its types cannot fail.
 	_ = statefile.Save(s.file, data)     // It is retried.
 }

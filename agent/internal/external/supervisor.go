@@ -41,7 +41,7 @@ type Pods interface {
 	Forwarders() []identity.Endpoint
 }
 
-// Config configures a Keeper.
+// Config configures a Supervisor.
 type Config struct {
 	Directory *Directory
 	Pods      Pods
@@ -55,8 +55,8 @@ type Config struct {
 	Log         *slog.Logger
 }
 
-// Keeper runs this node's forwarders to external backends.
-type Keeper struct {
+// Supervisor runs this node's forwarders to external backends.
+type Supervisor struct {
 	cfg     Config
 	dir     *Directory
 	listed  listing
@@ -74,16 +74,16 @@ type condition struct {
 	state string
 }
 
-// NewKeeper returns a Keeper. Call Run to start it.
-func NewKeeper(cfg Config) *Keeper {
-	return &Keeper{
+// NewSupervisor returns a Supervisor. Call Run to start it.
+func NewSupervisor(cfg Config) *Supervisor {
+	return &Supervisor{
 		cfg: cfg, dir: cfg.Directory, workers: map[lb.Name]*worker{}, failed: map[lb.Name]error{},
 		listed: listing{dir: cfg.Directory, shared: map[lb.Name]bool{}, backends: map[lb.Name]map[string]lb.Backend{}},
 	}
 }
 
 // Run follows the tables until ctx is done. The forwarders then keep working.
-func (k *Keeper) Run(ctx context.Context) error {
+func (k *Supervisor) Run(ctx context.Context) error {
 	defer func() {
 		for _, w := range k.workers {
 			w.stop()
@@ -127,7 +127,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 }
 
 // held returns this node's forwarders to external backends.
-func (k *Keeper) held() map[lb.Name]identity.Endpoint {
+func (k *Supervisor) held() map[lb.Name]identity.Endpoint {
 	held := map[lb.Name]identity.Endpoint{}
 	for _, ep := range k.cfg.Pods.Forwarders() {
 		if ep.External() {
@@ -139,7 +139,7 @@ func (k *Keeper) held() map[lb.Name]identity.Endpoint {
 
 // pass is one reconciliation.
 type pass struct {
-	*Keeper
+	*Supervisor
 	read statedb.ReadTxn
 	// before is the previous value of since.
 	before map[condition]time.Time
@@ -147,7 +147,7 @@ type pass struct {
 	live func() []string
 }
 
-func (k *Keeper) reconcile(ctx context.Context, read statedb.ReadTxn) {
+func (k *Supervisor) reconcile(ctx context.Context, read statedb.ReadTxn) {
 	p := pass{k, read, k.since, sync.OnceValue(func() []string { return k.liveNodes(read) })}
 	k.since = map[condition]time.Time{}
 	targets := k.listed.targets(read, k.cfg.HostPod)
@@ -224,7 +224,7 @@ func (p pass) volunteers(t target) (job, bool) {
 	return job{t, every, isSilent(all, t.ports)}, p.lasted(condition{t.name, "short"}) >= after
 }
 
-func (k *Keeper) liveNodes(read statedb.ReadTxn) (live []string) {
+func (k *Supervisor) liveNodes(read statedb.ReadTxn) (live []string) {
 	nodes := k.dir.Tables.Nodes
 	for row := range nodes.Prefix(read, nodes.ByKey(k.dir.Cluster.Name+"/")) {
 		if k.dir.isLive(read, row.Object.Name) {
@@ -236,7 +236,7 @@ func (k *Keeper) liveNodes(read statedb.ReadTxn) (live []string) {
 
 // assign runs a worker for each job, and no others. full marks the backends that got
 // no job for lack of room.
-func (k *Keeper) assign(ctx context.Context, jobs map[lb.Name]job, full map[lb.Name]bool) {
+func (k *Supervisor) assign(ctx context.Context, jobs map[lb.Name]job, full map[lb.Name]bool) {
 	for name := range k.workers {
 		if _, wanted := jobs[name]; !wanted {
 			k.dismiss(name)
@@ -259,14 +259,14 @@ func (k *Keeper) assign(ctx context.Context, jobs map[lb.Name]job, full map[lb.N
 	}
 }
 
-func (k *Keeper) dismiss(name lb.Name) {
+func (k *Supervisor) dismiss(name lb.Name) {
 	if w := k.workers[name]; w != nil {
 		w.stop()
 		delete(k.workers, name)
 	}
 }
 
-func (k *Keeper) remove(ctx context.Context, name lb.Name) {
+func (k *Supervisor) remove(ctx context.Context, name lb.Name) {
 	k.dismiss(name)
 	ctx, cancel := context.WithTimeout(ctx, probeInterval) // for releasing its identity
 	defer cancel()
@@ -275,7 +275,7 @@ func (k *Keeper) remove(ctx context.Context, name lb.Name) {
 	}
 }
 
-func (k *Keeper) report(name lb.Name, err error) {
+func (k *Supervisor) report(name lb.Name, err error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.failed[name] = err
@@ -286,7 +286,7 @@ func (k *Keeper) report(name lb.Name, err error) {
 
 // Problems describes the backends that peers do not get, and the forwarders that this
 // node cannot run.
-func (k *Keeper) Problems() (problems []string) {
+func (k *Supervisor) Problems() (problems []string) {
 	read := k.dir.Tables.DB.ReadTxn()
 	for _, service := range k.listed.services() {
 		if err := k.dir.Explain(read, service); err != nil {

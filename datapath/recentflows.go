@@ -16,25 +16,25 @@ import (
 	"causeway/policy"
 )
 
-// Sightings returns unordered flow records of recent connections to local pods,
+// RecentFlows returns unordered flow records of recent connections to local pods,
 // and from them to destinations other than the cluster's pods.
 //
 // The BPF programs record a TCP connection only when it opens, which may be
 // weeks ago for a database. Open connections are therefore reported as just
 // seen.
-func (m *Maps) Sightings(pods []identity.Endpoint) ([]policy.Seen, error) {
-	all, err := listSightings(&m.sightings)
-	open := map[policy.Sighting]uint64{}
+func (m *Maps) RecentFlows(pods []identity.Endpoint) ([]policy.Seen, error) {
+	all, err := listFlows(&m.sightings)
+	open := map[policy.Flow]uint64{}
 	for _, pod := range pods {
 		err = errors.Join(err, countOpen(pod, open))
 	}
 	now := time.Now()
-	noted := map[policy.Sighting]bool{}
+	noted := map[policy.Flow]bool{}
 	for i, seen := range all {
-		noted[seen.Sighting] = true
+		noted[seen.Flow] = true
 		// Only the programs know the identity behind a proxied connection.
 		seen.PeerIdentity = 0
-		if open[seen.Sighting] > 0 {
+		if open[seen.Flow] > 0 {
 			all[i].Last = now
 		}
 	}
@@ -44,7 +44,7 @@ func (m *Maps) Sightings(pods []identity.Endpoint) ([]policy.Seen, error) {
 		err = errors.Join(err, failed)
 		notedByPeer := s.Direction == policy.Egress && s.PeerIdentity.Cluster() == s.PodIdentity.Cluster()
 		if !noted[s] && !notedByPeer && s.PeerIdentity != identity.Unknown {
-			all = append(all, policy.Seen{Sighting: s, Count: count, Last: now})
+			all = append(all, policy.Seen{Flow: s, Count: count, Last: now})
 		}
 	}
 	return all, err
@@ -67,7 +67,7 @@ func (m *Maps) identityAt(a netip.Addr) (identity.Number, error) {
 const firstEphemeralPort = 32768
 
 // countOpen adds a pod's TCP connections to open, without peer identities.
-func countOpen(pod identity.Endpoint, open map[policy.Sighting]uint64) error {
+func countOpen(pod identity.Endpoint, open map[policy.Flow]uint64) error {
 	if pod.Forwarder != 0 {
 		return countForwarded(pod, open)
 	}
@@ -87,7 +87,7 @@ func countOpen(pod identity.Endpoint, open map[policy.Sighting]uint64) error {
 			(own != pod.Address && own != pod.Address6) {
 			continue
 		}
-		c := policy.Sighting{
+		c := policy.Flow{
 			Direction: policy.Egress, Pod: own, Peer: peer, PodIdentity: pod.Identity, Protocol: policy.TCP,
 			Port: s.ID.DestinationPort,
 		}
@@ -101,7 +101,7 @@ func countOpen(pod identity.Endpoint, open map[policy.Sighting]uint64) error {
 }
 
 // countForwarded is countOpen for a forwarder, whose connections have no sockets.
-func countForwarded(pod identity.Endpoint, open map[policy.Sighting]uint64) error {
+func countForwarded(pod identity.Endpoint, open map[policy.Flow]uint64) error {
 	err := InPod(pod.NetNS, func() error {
 		flows, err := netlink.ConntrackTableList(netlink.ConntrackTable, unix.AF_UNSPEC)
 		for _, flow := range flows {
@@ -110,7 +110,7 @@ func countForwarded(pod identity.Endpoint, open map[policy.Sighting]uint64) erro
 			tcp, ok := flow.ProtoInfo.(*netlink.ProtoInfoTCP)
 			own = own.Unmap()
 			if ok && tcp.State == nl.TCP_CONNTRACK_ESTABLISHED && (own == pod.Address || own == pod.Address6) {
-				open[policy.Sighting{
+				open[policy.Flow{
 					Direction: policy.Ingress, Pod: own, Peer: peer.Unmap(), PodIdentity: pod.Identity,
 					Protocol: policy.TCP, Port: flow.Forward.DstPort,
 				}]++

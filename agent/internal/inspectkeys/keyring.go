@@ -32,8 +32,8 @@ const (
 	startWait = 3 * time.Second
 )
 
-// Keeper holds a node's keys. It is safe for concurrent use.
-type Keeper struct {
+// Keyring holds a node's keys. It is safe for concurrent use.
+type Keyring struct {
 	source inspection.Source
 	log    *slog.Logger
 	wake   chan struct{}
@@ -53,12 +53,12 @@ type Keeper struct {
 }
 
 // New returns a keeper. source is nil if TLS inspection is not enabled.
-func New(source inspection.Source, log *slog.Logger) *Keeper {
-	return &Keeper{source: source, log: log, wake: make(chan struct{}, 1), changed: make(chan struct{})}
+func New(source inspection.Source, log *slog.Logger) *Keyring {
+	return &Keyring{source: source, log: log, wake: make(chan struct{}, 1), changed: make(chan struct{})}
 }
 
 // Need sets the rules that apply to this node's pods, by policy.
-func (k *Keeper) Need(needs map[policy.Ref][]*policy.Inspection) {
+func (k *Keyring) Need(needs map[policy.Ref][]*policy.Inspection) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if k.needs == nil {
@@ -82,32 +82,32 @@ func (k *Keeper) Need(needs map[policy.Ref][]*policy.Inspection) {
 }
 
 // Rules returns all rules that need keys.
-func (k *Keeper) Rules() []*policy.Inspection {
+func (k *Keyring) Rules() []*policy.Inspection {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.rules
 }
 
 // Refresh makes Run ask the source now.
-func (k *Keeper) Refresh() {
+func (k *Keyring) Refresh() {
 	wait.Notify(k.wake)
 }
 
 // Changed returns a channel that is closed when Keys or Status may change.
-func (k *Keeper) Changed() <-chan struct{} {
+func (k *Keyring) Changed() <-chan struct{} {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.changed
 }
 
-func (k *Keeper) notify() {
+func (k *Keyring) notify() {
 	close(k.changed)
 	k.changed = make(chan struct{})
 }
 
 // Run keeps the keys current until ctx ends. It makes no request while no rule
 // needs any.
-func (k *Keeper) Run(ctx context.Context) {
+func (k *Keyring) Run(ctx context.Context) {
 	var next <-chan time.Time
 	for retry := minBackoff; ; {
 		select {
@@ -132,7 +132,7 @@ func (k *Keeper) Run(ctx context.Context) {
 	}
 }
 
-func (k *Keeper) fetch(ctx context.Context) {
+func (k *Keyring) fetch(ctx context.Context) {
 	var request inspection.Request
 	k.mu.Lock()
 	if k.ca != nil {
@@ -173,7 +173,7 @@ func (k *Keeper) fetch(ctx context.Context) {
 }
 
 // request offers a new key, which is only used if the source issues a certificate.
-func (k *Keeper) request(
+func (k *Keyring) request(
 	ctx context.Context, request inspection.Request,
 ) (_ inspection.Response, key []byte, err error) {
 	if k.source == nil {
@@ -196,7 +196,7 @@ func (k *Keeper) request(
 
 // Ready reports whether a new proxy may take over. It should not do so without
 // keys that are about to arrive.
-func (k *Keeper) Ready() bool {
+func (k *Keyring) Ready() bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return len(k.needs) == 0 || k.response != nil || time.Since(k.needsSince) > startWait
@@ -204,7 +204,7 @@ func (k *Keeper) Ready() bool {
 
 // Keys returns the proxy's keys, or nil while the policies are not known. Only
 // the proxy's feed may call it.
-func (k *Keeper) Keys() *inspection.Keys {
+func (k *Keyring) Keys() *inspection.Keys {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	uses := inspection.Uses(k.rules)

@@ -29,7 +29,7 @@ type Kernel interface {
 	SetHidden(pods []identity.Endpoint, complete bool) error
 }
 
-// Config configures a Keeper.
+// Config configures a ScopeWriter.
 type Config struct {
 	Tables *table.Tables
 	Node   identity.Node
@@ -52,8 +52,8 @@ type Config struct {
 	Gone func(identity.ClusterID) bool
 }
 
-// Keeper writes the node's open ports and the peers' export scopes to the kernel.
-type Keeper struct {
+// ScopeWriter writes the node's open ports and the peers' export scopes to the kernel.
+type ScopeWriter struct {
 	cfg Config
 
 	// mu orders the writes of Guard and Run.
@@ -63,19 +63,19 @@ type Keeper struct {
 	applied map[string]scope.Scope
 }
 
-// New returns a Keeper. Call Run to start it.
-func New(cfg Config) *Keeper {
+// New returns a ScopeWriter. Call Run to start it.
+func New(cfg Config) *ScopeWriter {
 	if cfg.MayServe == nil {
 		cfg.MayServe = namesPod
 	}
 	if cfg.PortsComplete == nil {
 		cfg.PortsComplete = cfg.Complete
 	}
-	return &Keeper{cfg: cfg}
+	return &ScopeWriter{cfg: cfg}
 }
 
 // withAgentPorts adds those to exports.
-func (k *Keeper) withAgentPorts(exports datapath.Exports) datapath.Exports {
+func (k *ScopeWriter) withAgentPorts(exports datapath.Exports) datapath.Exports {
 	for _, port := range k.cfg.AgentPorts {
 		exports[datapath.ExportPort(l4.TCP, port)] = struct{}{}
 		exports[datapath.ExportPort(l4.UDP, port)] = struct{}{}
@@ -83,7 +83,7 @@ func (k *Keeper) withAgentPorts(exports datapath.Exports) datapath.Exports {
 	return exports
 }
 
-func (k *Keeper) open(v *Inventory, complete bool) error {
+func (k *ScopeWriter) open(v *Inventory, complete bool) error {
 	if err := k.cfg.Kernel.SetOpenPorts(k.withAgentPorts(v.Open()), complete); err != nil {
 		return fmt.Errorf("the ports that peers reach on this node are not up to date: %w", err)
 	}
@@ -92,13 +92,13 @@ func (k *Keeper) open(v *Inventory, complete bool) error {
 
 // Guard limits a peer at once. Call it after writing the peer's row and before
 // adding its nodes, so that the kernel never accepts its packets without the scope.
-func (k *Keeper) Guard(peer table.Peer) error {
+func (k *ScopeWriter) Guard(peer table.Peer) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.apply(peer, newInventory(k.cfg.Node), false)
 }
 
-func (k *Keeper) apply(peer table.Peer, v *Inventory, complete bool) error {
+func (k *ScopeWriter) apply(peer table.Peer, v *Inventory, complete bool) error {
 	if peer.Scope.Export.All() {
 		return k.cfg.Kernel.Lift(peer.ID)
 	}
@@ -115,7 +115,7 @@ func (k *Keeper) apply(peer table.Peer, v *Inventory, complete bool) error {
 var errInputsChanged = errors.New("the first peer or scope was added, or the last one removed")
 
 // Run applies changes until ctx is done. Without a peer it follows only their table.
-func (k *Keeper) Run(ctx context.Context) error {
+func (k *ScopeWriter) Run(ctx context.Context) error {
 	for {
 		if err := k.follow(ctx); !errors.Is(err, errInputsChanged) {
 			return err
@@ -133,7 +133,7 @@ const (
 // needs says what the peers depend on.
 type needs struct{ ports, pods bool }
 
-func (k *Keeper) needs(read statedb.ReadTxn) (n needs) {
+func (k *ScopeWriter) needs(read statedb.ReadTxn) (n needs) {
 	for peer := range k.cfg.Tables.Peers.Objects(read) {
 		n.ports = true
 		n.pods = n.pods || !peer.Scope.Export.All()
@@ -141,7 +141,7 @@ func (k *Keeper) needs(read statedb.ReadTxn) (n needs) {
 	return n
 }
 
-func (k *Keeper) inputs(v *Inventory, n needs) []table.Input {
+func (k *ScopeWriter) inputs(v *Inventory, n needs) []table.Input {
 	t := k.cfg.Tables
 	inputs := []table.Input{each(t.Peers, func(table.Peer, bool) { v.changed = true })}
 	if n.ports {
@@ -162,7 +162,7 @@ func (k *Keeper) inputs(v *Inventory, n needs) []table.Input {
 	return inputs
 }
 
-func (k *Keeper) follow(ctx context.Context) error {
+func (k *ScopeWriter) follow(ctx context.Context) error {
 	t := k.cfg.Tables
 	v := newInventory(k.cfg.Node)
 	v.mayServe = k.cfg.MayServe
@@ -194,7 +194,7 @@ func (k *Keeper) follow(ctx context.Context) error {
 	})
 }
 
-func (k *Keeper) sync(read statedb.ReadTxn, v *Inventory, complete, portsComplete bool) (finished bool) {
+func (k *ScopeWriter) sync(read statedb.ReadTxn, v *Inventory, complete, portsComplete bool) (finished bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	t := k.cfg.Tables
@@ -216,7 +216,7 @@ func (k *Keeper) sync(read statedb.ReadTxn, v *Inventory, complete, portsComplet
 	return k.err == nil && !pending
 }
 
-func (k *Keeper) podsOutside(read statedb.ReadTxn, namespaces scope.Namespaces) (pods []identity.Endpoint) {
+func (k *ScopeWriter) podsOutside(read statedb.ReadTxn, namespaces scope.Namespaces) (pods []identity.Endpoint) {
 	for ep := range k.cfg.Tables.Endpoints.Objects(read) {
 		if !namespaces.Has(ep.Namespace) {
 			pods = append(pods, ep)
@@ -226,7 +226,7 @@ func (k *Keeper) podsOutside(read statedb.ReadTxn, namespaces scope.Namespaces) 
 }
 
 // Pending returns why the kernel does not have this scope for a peer, or "".
-func (k *Keeper) Pending(peer string, want scope.Scope) string {
+func (k *ScopeWriter) Pending(peer string, want scope.Scope) string {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	switch {
@@ -239,7 +239,7 @@ func (k *Keeper) Pending(peer string, want scope.Scope) string {
 }
 
 // Problems returns the error of the last attempt to write the scopes.
-func (k *Keeper) Problems() []string {
+func (k *ScopeWriter) Problems() []string {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if k.err == nil {

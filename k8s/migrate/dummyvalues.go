@@ -20,8 +20,8 @@ import (
 // the API. It corrects the types that YAML gets wrong, and gives each placeholder that
 // cannot change a verdict a valid value, which the output replaces again.
 
-// standIns has the placeholders by the values that stand in for them.
-type standIns struct {
+// dummyValues has the placeholders by the values that stand in for them.
+type dummyValues struct {
 	originals map[string]string
 	// byOriginal makes two uses of one placeholder equal.
 	byOriginal map[string]string
@@ -100,7 +100,7 @@ func (p preparation) prepareField(fields tree, exact, parent, key string) {
 			p.undecided(exact, key)
 		}
 		if value := fields[key]; value != key {
-			fields[p.standIn(nameShape, key)] = p.prepareValue(value, exact, parent, key)
+			fields[p.dummyValue(nameShape, key)] = p.prepareValue(value, exact, parent, key)
 		}
 		delete(fields, key)
 		return
@@ -153,7 +153,7 @@ func (p preparation) prepareValue(value any, exact, parent, key string) any {
 		if s == addressShape {
 			length = hostLength().FindString(text)
 		}
-		text = p.standIn(s, strings.TrimSuffix(text, length)) + length
+		text = p.dummyValue(s, strings.TrimSuffix(text, length)) + length
 		value = text
 	}
 
@@ -211,9 +211,9 @@ var (
 	ipv6Hint     = lazy.Regexp(`(?i)v6|ip6|::`)
 )
 
-// standIn returns a value of a shape that no real configuration has.
-func (c *check) standIn(s shape, original string) string {
-	t := &c.standIns
+// dummyValue returns a value of a shape that no real configuration has.
+func (c *check) dummyValue(s shape, original string) string {
+	t := &c.dummies
 	if t.originals == nil {
 		t.originals = map[string]string{}
 		t.byOriginal = map[string]string{}
@@ -258,7 +258,7 @@ func (c *check) standIn(s shape, original string) string {
 }
 
 // restorer returns a function that replaces the stand-ins and reveals all placeholders.
-func (t *standIns) restorer() func(string) string {
+func (t *dummyValues) restorer() func(string) string {
 	// The longest first, since a range begins with an address.
 	values := slices.SortedFunc(maps.Keys(t.originals), func(a, b string) int { return cmp.Or(len(b)-len(a), cmp.Compare(a, b)) })
 	for i, value := range values {

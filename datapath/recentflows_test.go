@@ -56,7 +56,7 @@ func TestOpenConnectionsAreSeen(t *testing.T) {
 	} {
 		must(t, server.node.dp.EditSightings(history.edit))
 		asked := time.Now()
-		all, err := server.node.dp.Sightings(pods)
+		all, err := server.node.dp.RecentFlows(pods)
 		must(t, err)
 		var got []string
 		for _, s := range all {

@@ -8,8 +8,8 @@ import (
 	"causeway/internal/ports"
 )
 
-// Sighting is a pod's connection as recorded by the datapath.
-type Sighting struct {
+// Flow is a pod's connection as recorded by the datapath.
+type Flow struct {
 	Direction                 Direction
 	Pod, Peer                 netip.Addr
 	PodIdentity, PeerIdentity identity.Number
@@ -41,9 +41,9 @@ const (
 // Audited reports whether the denial was counted but not enforced.
 func (d Denial) Audited() bool { return d == WouldDrop || d == WouldRefuse }
 
-// Seen is a Sighting with its count of connections or packets.
+// Seen is a Flow with its count of connections or packets.
 type Seen struct {
-	Sighting
+	Flow
 	Denial Denial
 	Count  uint64
 	Last   time.Time

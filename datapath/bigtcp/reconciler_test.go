@@ -73,12 +73,12 @@ func (n *node) address(name string, last byte) {
 	n.must(netlink.AddrAdd(n.link(name), &netlink.Addr{IPNet: &net.IPNet{IP: net.IPv4(192, 0, 2, last), Mask: net.CIDRMask(32, 32)}}))
 }
 
-func (n *node) keeper(mode Mode) *Keeper {
+func (n *node) keeper(mode Mode) *Reconciler {
 	return New(Config{Mode: mode, IPv4: true, Tunnel: n.tunnel})
 }
 
 // expect runs a pass, and checks the size and a part of the reason.
-func (n *node) expect(k *Keeper, encrypted string, size int, reason string) {
+func (n *node) expect(k *Reconciler, encrypted string, size int, reason string) {
 	n.Helper()
 	n.must(k.Keep(nil, encrypted, func(_, thing string, repair func() error) bool {
 		n.repairs = append(n.repairs, thing)

@@ -12,8 +12,8 @@ import (
 	"causeway/tunnel/upkeep"
 )
 
-// Keeper maintains the device and sysctls that [Ensure] set up.
-type Keeper struct {
+// Reconciler maintains the device and sysctls that [Ensure] set up.
+type Reconciler struct {
 	cfg    Config
 	device Device
 	// onDevice attaches the BPF programs to a recreated device before it is
@@ -21,15 +21,15 @@ type Keeper struct {
 	onDevice func() error
 }
 
-// NewKeeper returns a keeper, given the argument and result of [Ensure].
-func NewKeeper(cfg Config, device Device, onDevice func() error) *Keeper {
+// NewReconciler returns a Reconciler, given the argument and result of [Ensure].
+func NewReconciler(cfg Config, device Device, onDevice func() error) *Reconciler {
 	cfg.setDefaults()
 	cfg.MTU = device.MTU
-	return &Keeper{cfg: cfg, device: device, onDevice: onDevice}
+	return &Reconciler{cfg: cfg, device: device, onDevice: onDevice}
 }
 
 // Keep restores the device after external changes. Pass it to [upkeep.Upkeep.Add].
-func (k *Keeper) Keep(r *upkeep.Repairs) error {
+func (k *Reconciler) Keep(r *upkeep.Repairs) error {
 	link, err := netlink.LinkByName(k.cfg.Name)
 	gone := errors.As(err, &netlink.LinkNotFoundError{})
 	if err != nil && !gone {
@@ -59,12 +59,12 @@ func (k *Keeper) Keep(r *upkeep.Repairs) error {
 	return nil
 }
 
-func (k *Keeper) matches(a *netlink.LinkAttrs) bool {
+func (k *Reconciler) matches(a *netlink.LinkAttrs) bool {
 	return a.Flags&net.FlagUp != 0 && a.RawFlags&unix.IFF_NOARP != 0 && a.MTU == k.cfg.MTU &&
 		a.HardwareAddr.String() == k.device.MAC
 }
 
-func (k *Keeper) configure(link netlink.Link) error {
+func (k *Reconciler) configure(link netlink.Link) error {
 	mac, err := net.ParseMAC(k.device.MAC)
 	if err == nil && link.Attrs().HardwareAddr.String() != k.device.MAC {
 		err = netlink.LinkSetHardwareAddr(link, mac)
@@ -78,7 +78,7 @@ func (k *Keeper) configure(link netlink.Link) error {
 
 // recreate recreates the device with its previous index, which the BPF programs
 // refer to.
-func (k *Keeper) recreate() error {
+func (k *Reconciler) recreate() error {
 	link, err := addLink(k.cfg, k.device.Index)
 	if err != nil {
 		return err

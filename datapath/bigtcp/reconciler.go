@@ -13,10 +13,10 @@ import (
 // Repair undoes an external change, now or later. See tunnel.Repairs.Do.
 type Repair = func(kind, thing string, repair func() error) bool
 
-// A Keeper maintains the limits of a node's interfaces and pods. Its methods
+// A Reconciler maintains the limits of a node's interfaces and pods. Its methods
 // are safe for concurrent use, and act on the calling thread's network
 // namespace. It needs no state from earlier agents.
-type Keeper struct {
+type Reconciler struct {
 	cfg Config
 
 	mu    sync.Mutex
@@ -29,13 +29,13 @@ type Keeper struct {
 	err   error // of the last pass
 }
 
-// New returns a Keeper that has not changed anything yet.
-func New(cfg Config) *Keeper {
-	return &Keeper{cfg: cfg, state: State{Reason: "the agent is starting"}}
+// New returns a Reconciler that has not changed anything yet.
+func New(cfg Config) *Reconciler {
+	return &Reconciler{cfg: cfg, state: State{Reason: "the agent is starting"}}
 }
 
 // State returns the result of the last call of Keep.
-func (k *Keeper) State() State {
+func (k *Reconciler) State() State {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.state
@@ -43,7 +43,7 @@ func (k *Keeper) State() State {
 
 // Problems reports that the last call of Keep left an interface with other limits
 // than State implies.
-func (k *Keeper) Problems() []string {
+func (k *Reconciler) Problems() []string {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if k.err == nil {
@@ -54,7 +54,7 @@ func (k *Keeper) Problems() []string {
 }
 
 // Idle reports whether Keep has nothing more to do.
-func (k *Keeper) Idle() bool {
+func (k *Reconciler) Idle() bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.clean
@@ -62,7 +62,7 @@ func (k *Keeper) Idle() bool {
 
 // Keep decides whether BIG TCP is on, and sets the limits. encrypted describes
 // the node's encrypted tunnels in a clause, and is empty if there are none.
-func (k *Keeper) Keep(pods []Pod, encrypted string, repair Repair) error {
+func (k *Reconciler) Keep(pods []Pod, encrypted string, repair Repair) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	links, err := list(netlink.LinkList)
@@ -95,7 +95,7 @@ func (k *Keeper) Keep(pods []Pod, encrypted string, repair Repair) error {
 }
 
 // Add gives a new pod the current size before it starts.
-func (k *Keeper) Add(pod Pod) error {
+func (k *Reconciler) Add(pod Pod) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if k.state.Size == 0 {

@@ -56,7 +56,7 @@ func (o *outage) apply(t *testing.T, value string) {
 }
 
 // start returns a keeper that has made its first attempt.
-func start(t *testing.T, source inspection.Source) *Keeper {
+func start(t *testing.T, source inspection.Source) *Keyring {
 	k := New(source, slog.New(slog.DiscardHandler))
 	if k.Keys() != nil {
 		t.Error("the proxy's keys are replaced before the policies are known")
@@ -78,7 +78,7 @@ func TestKeeper(t *testing.T) {
 		defer etcd.Close()
 		source := &outage{Store: &Store{Etcd: etcd, Rules: func() []*policy.Inspection { return needs[shop] }}}
 		k := start(t, source)
-		wantProblem := func(k *Keeper, want string) {
+		wantProblem := func(k *Keyring, want string) {
 			t.Helper()
 			if got := k.Status().Problems[shop.Key()]; !strings.Contains(got, want) || (want == "" && got != "") {
 				t.Errorf("the problem is %q, want %q", got, want)
