@@ -5,6 +5,8 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+
+	"causeway/internal/iprange"
 )
 
 // Alias maps a peer's CIDR to a local substitute, because it overlaps a CIDR of
@@ -152,7 +154,7 @@ func CheckAliasPool(pool []netip.Prefix) error {
 			// A pool may be wider than the CIDRs that it aliases.
 			first = netip.PrefixFrom(p.Addr(), max(p.Bits(), widestIPv6))
 		}
-		reserved := p == p.Masked() && containsPrefix([]netip.Prefix{AliasCIDR}, p)
+		reserved := p == p.Masked() && iprange.Contains(AliasCIDR, p)
 		if err := checkPrefix(first); err != nil && !reserved {
 			return err
 		}

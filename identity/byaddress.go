@@ -3,6 +3,8 @@ package identity
 import (
 	"net/netip"
 	"slices"
+
+	"causeway/internal/iprange"
 )
 
 // A cluster is routed by address if its nodes have no pod CIDRs: its CNI plugin
@@ -123,7 +125,7 @@ func (as Aliases) Unaliased(real []netip.Prefix) (netip.Prefix, bool) {
 	aliased := as.RealRanges()
 	for _, p := range real {
 		for _, part := range SplitRange(p, aliased) {
-			if !containsPrefix(aliased, part) {
+			if !iprange.AnyContains(aliased, part) {
 				return part, true
 			}
 		}

@@ -5,6 +5,8 @@ import (
 	"iter"
 	"net/netip"
 	"slices"
+
+	"causeway/internal/iprange"
 )
 
 // Channel is a source of entries and the scope it is authorized for: a
@@ -57,7 +59,7 @@ func (c Channel) CheckNode(n Node) error {
 			what, c.Cluster)
 	}
 	for _, p := range n.PodCIDRs {
-		if !containsPrefix(c.PodCIDRs, p) {
+		if !iprange.AnyContains(c.PodCIDRs, p) {
 			return fmt.Errorf("%s: pod CIDR %s is outside of cluster %s's %v", what, p, c.Cluster, c.PodCIDRs)
 		}
 	}

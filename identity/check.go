@@ -132,16 +132,6 @@ func containsAddr(prefixes []netip.Prefix, a netip.Addr) bool {
 	return false
 }
 
-// containsPrefix reports whether one of the prefixes contains all of p.
-func containsPrefix(prefixes []netip.Prefix, p netip.Prefix) bool {
-	for _, outer := range prefixes {
-		if outer.Bits() <= p.Bits() && outer.Contains(p.Addr()) {
-			return true
-		}
-	}
-	return false
-}
-
 // quote quotes s for an error message, truncating it if it is long.
 func quote(s string) string {
 	if len(s) > 80 {

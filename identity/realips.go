@@ -3,6 +3,8 @@ package identity
 import (
 	"net/netip"
 	"slices"
+
+	"causeway/internal/iprange"
 )
 
 const (
@@ -45,7 +47,7 @@ func (r RealIPs) Equal(other RealIPs) bool {
 }
 
 // Covers reports whether all of p is within CIDRs.
-func (r RealIPs) Covers(p netip.Prefix) bool { return containsPrefix(r.CIDRs, p) }
+func (r RealIPs) Covers(p netip.Prefix) bool { return iprange.AnyContains(r.CIDRs, p) }
 
 // Reserved returns the CIDRs that no other cluster may use here.
 func (r RealIPs) Reserved() []netip.Prefix {
@@ -112,7 +114,7 @@ type DualRanges []DualRange
 func (ds DualRanges) Within(cidrs ...netip.Prefix) (parts DualRanges) {
 	for _, d := range ds {
 		for _, p := range cidrs {
-			if d.Real.Bits() <= p.Bits() && d.Real.Contains(p.Addr()) {
+			if iprange.Contains(d.Real, p) {
 				parts = append(parts, DualRange{
 					Real: p,
 					Old:  netip.PrefixFrom(withHostBits(d.Old, p.Addr()), p.Bits()),

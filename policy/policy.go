@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+
+	"causeway/internal/iprange"
 )
 
 // Direction is a connection's direction relative to the policy's subject.
@@ -231,8 +233,7 @@ func (p *Peer) Matches(e *End) bool {
 
 // covers reports whether a prefix is in the block and outside its exceptions.
 func (p *Peer) covers(inner netip.Prefix) bool {
-	within := func(outer netip.Prefix) bool { return outer.Bits() <= inner.Bits() && outer.Contains(inner.Addr()) }
-	return within(p.Block) && !slices.ContainsFunc(p.Except, within)
+	return iprange.Contains(p.Block, inner) && !iprange.AnyContains(p.Except, inner)
 }
 
 func (p Peer) String() string {

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
+
+	"causeway/internal/wait"
 )
 
 const (
@@ -126,7 +128,7 @@ func (s *socket) acceptStreams() {
 // untilClosed repeats step until Shutdown, with exponential backoff after
 // failures.
 func (s *socket) untilClosed(activity string, step func() error) {
-	var pause time.Duration
+	pauses := wait.NewBackoff(minBackoff, maxBackoff)
 	for {
 		err := step()
 		select {
@@ -135,14 +137,12 @@ func (s *socket) untilClosed(activity string, step func() error) {
 		default:
 		}
 		if err == nil {
-			pause = 0
+			pauses.Reset()
 			continue
 		}
-		pause = min(max(2*pause, minBackoff), maxBackoff)
+		pause := pauses.NextBackOff()
 		s.log.Printf("[ERR] %s at %s failed, retrying in %v: %v", activity, s.at, pause, err)
-		select {
-		case <-time.After(pause):
-		case <-s.done:
+		if !wait.SleepUnless(s.done, pause) {
 			return
 		}
 	}

@@ -172,7 +172,7 @@ func (c *connect) buildRecord(resp *rpc.JoinResponse, key []byte, user string) e
 	if err != nil {
 		return fmt.Errorf("the certificate issued by cluster %s is invalid: %w", c.token.Cluster, err)
 	}
-	pair := pki.Pair{Cert: records.CertPEM(leaf.Raw), Key: key}
+	pair := pki.Pair{Cert: pki.EncodeCert(leaf), Key: key}
 	if _, err := pair.TLS(); err != nil {
 		return fmt.Errorf("the certificate issued by cluster %s is for a different key", c.token.Cluster)
 	}

@@ -269,7 +269,7 @@ func (v *server) joinerRecord(local *localCluster, joiner preflight.Side, cert, 
 	if err != nil {
 		return records.Peer{}, err
 	}
-	pair := pki.Pair{Cert: records.CertPEM(leaf.Raw), Key: key}
+	pair := pki.Pair{Cert: pki.EncodeCert(leaf), Key: key}
 	if _, err := pair.TLS(); err != nil {
 		return records.Peer{}, errors.New("it does not match the requested key")
 	}

@@ -16,6 +16,7 @@ import (
 	"causeway/clustermesh/peering/peerstore"
 	"causeway/clustermesh/peering/preflight"
 	"causeway/clustermesh/peering/records"
+	"causeway/internal/phrase"
 	"causeway/internal/validate"
 	"causeway/internal/wait"
 )
@@ -136,13 +137,10 @@ func (c *connect) planMerge() {
 func formatPairs(pairs []mergeplan.Pair) string {
 	const shown = 12
 	var texts []string
-	for _, p := range pairs[:min(len(pairs), shown)] {
+	for _, p := range pairs {
 		texts = append(texts, p.String())
 	}
-	if len(pairs) > shown {
-		texts = append(texts, fmt.Sprintf("and %d more", len(pairs)-shown))
-	}
-	return strings.Join(texts, ", ")
+	return strings.Join(phrase.Shorten(texts, shown, "and %d more"), ", ")
 }
 
 // joinMeshes is join for a merge.

@@ -86,7 +86,8 @@ func (h *Holder) locked(ctx context.Context, do func() error) error {
 // runUpkeep converts existing connections and completes partial CutOff calls.
 func (h *Holder) runUpkeep(ctx context.Context) error {
 	var asserted time.Time
-	for delay := minUpkeepRetry; ; delay = min(2*delay, maxUpkeepRetry) {
+	pauses := wait.NewBackoff(minUpkeepRetry, maxUpkeepRetry)
+	for {
 		all := time.Since(asserted) > reassertInterval
 		if h.hasUpkeep(ctx, all) {
 			err := h.locked(ctx, func() error {
@@ -98,9 +99,9 @@ func (h *Holder) runUpkeep(ctx context.Context) error {
 			}
 		}
 		select {
-		case <-time.After(delay):
+		case <-time.After(pauses.NextBackOff()):
 		case <-h.wake:
-			delay = minUpkeepRetry / 2
+			pauses.Reset()
 		case <-ctx.Done():
 			return nil
 		}

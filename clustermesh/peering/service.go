@@ -161,7 +161,7 @@ func (s *Service) SignServer(ctx context.Context, request []byte, hosts []string
 		return nil, nil, err
 	}
 	err = s.holderClient.call(ctx, methodSign, signCall{request, hosts}, rpc.Into(&cert))
-	return cert, records.CertPEM(own.Raw), err
+	return cert, pki.EncodeCert(own), err
 }
 
 // CreateToken creates a single-use join token.

@@ -20,6 +20,7 @@ import (
 
 	"causeway/clustermesh/table"
 	"causeway/identity"
+	"causeway/internal/wait"
 )
 
 // Bounds of the retry backoff for failed rows. The delay doubles each time.
@@ -113,10 +114,7 @@ func New[T any](
 
 // Prune schedules a prune. It never blocks.
 func (r *Reconciler[T]) Prune() {
-	select {
-	case r.prune <- struct{}{}:
-	default:
-	}
+	wait.Notify(r.prune)
 }
 
 // Run reconciles until ctx is done.

@@ -11,6 +11,7 @@ import (
 
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/render"
+	"causeway/internal/shell"
 	"causeway/internal/spelling"
 	"causeway/internal/upgrade"
 	"causeway/internal/validate"
@@ -188,7 +189,7 @@ func givenFlags(c *cobra.Command) (words []string) {
 // commandText joins a command's name and words that can be pasted into a shell.
 func commandText(name string, words []string) string {
 	for _, word := range words {
-		name += " " + cli.ShellWord(word)
+		name += " " + shell.Quote(word)
 	}
 	return strings.TrimSpace(name)
 }

@@ -39,10 +39,7 @@ func (n *nodeAddresses) has(ip netip.Addr) bool {
 		return true
 	}
 
-	select {
-	case n.missed <- struct{}{}:
-	default:
-	}
+	wait.Notify(n.missed)
 	return false
 }
 

@@ -2,9 +2,6 @@ package nodeapi
 
 import (
 	"context"
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
 	"crypto/sha256"
 	"crypto/tls"
 	"crypto/x509"
@@ -12,6 +9,8 @@ import (
 	"encoding/json"
 	"net/netip"
 	"time"
+
+	"causeway/identity/pki"
 )
 
 // Directory stores one entry per replica, keyed by the replica's pin. Only the
@@ -45,17 +44,12 @@ func pinOf(cert *x509.Certificate) string {
 
 // newCertificate returns a self-signed certificate. Clients check only its key.
 func newCertificate() (tls.Certificate, error) {
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		return tls.Certificate{}, err
-	}
 	template := &x509.Certificate{DNSNames: []string{Audience}, NotBefore: time.Now(), NotAfter: time.Now().AddDate(10, 0, 0)}
-	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
+	pair, err := pki.SelfSigned(template)
 	if err != nil {
 		return tls.Certificate{}, err
 	}
-	leaf, err := x509.ParseCertificate(der)
-	return tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key, Leaf: leaf}, err
+	return pair.TLS()
 }
 
 // announce keeps this replica in the directory until ctx ends.

@@ -127,7 +127,7 @@ func (a *Authority) Try(serverName string, now time.Time) error {
 }
 
 // CertPEM returns the certificate.
-func (a *Authority) CertPEM() []byte { return encode(pemCert, a.Cert.Raw) }
+func (a *Authority) CertPEM() []byte { return EncodePEM(pemCert, a.Cert.Raw) }
 
 // KeyPEM returns the private key, which must be shared only with the cluster's
 // own agents.
@@ -136,7 +136,7 @@ func (a *Authority) KeyPEM() []byte {
 	if err != nil {
 		panic(err) // a parsed or generated key always marshals
 	}
-	return encode(pemKey, der)
+	return EncodePEM(pemKey, der)
 }
 
 // Fingerprint returns the fingerprint of the CA certificate.
@@ -156,7 +156,7 @@ func (a *Authority) Issue(r Request, now time.Time) (Pair, error) {
 	if err != nil {
 		return Pair{}, errors.New("pki: cannot encode a new private key")
 	}
-	return Pair{Cert: cert, Key: encode(pemKey, der)}, nil
+	return Pair{Cert: cert, Key: EncodePEM(pemKey, der)}, nil
 }
 
 // issue issues a certificate for a public key.
@@ -193,7 +193,7 @@ func (a *Authority) issue(key crypto.PublicKey, r Request, now time.Time) ([]byt
 	if err != nil {
 		return nil, err
 	}
-	return encode(pemCert, cert.Raw), nil
+	return EncodePEM(pemCert, cert.Raw), nil
 }
 
 // userName matches valid common names. A common name is a user name in etcd or
@@ -252,6 +252,24 @@ func newTemplate(commonName string, now time.Time, validity time.Duration) (*x50
 		NotBefore:    now.Add(-backdate).UTC(),
 		NotAfter:     now.Add(validity).UTC(),
 	}, nil
+}
+
+// SelfSigned generates a key, and returns it with a certificate that it has signed.
+func SelfSigned(template *x509.Certificate) (Pair, error) {
+	key, err := newKey()
+	if err != nil {
+		return Pair{}, err
+	}
+	keyDER, err := x509.MarshalPKCS8PrivateKey(key)
+	if err != nil {
+		return Pair{}, fmt.Errorf("pki: encode a private key: %w", err)
+	}
+
+	cert, err := create(template, template, key.Public(), key)
+	if err != nil {
+		return Pair{}, err
+	}
+	return Pair{Cert: EncodeCert(cert), Key: EncodePEM(pemKey, keyDER)}, nil
 }
 
 func create(

@@ -1,6 +1,6 @@
 // Package pki issues and validates a cluster's certificates. It manages the CA
-// (authority.go), CSRs (request.go) and certificate files (files.go,
-// ensure.go, previous.go).
+// (authority.go), CSRs (request.go), PEM bundles (pem.go) and certificate files
+// (files.go, ensure.go, previous.go).
 //
 // Each cluster has its own CA. A client certificate's common name is its user
 // in the cluster's etcd. All generated keys are ECDSA P-256, and errors never
@@ -12,7 +12,6 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/hex"
-	"encoding/pem"
 	"errors"
 	"fmt"
 	"slices"
@@ -105,21 +104,10 @@ func block(text []byte, what string, types ...string) ([]byte, error) {
 	if len(text) > maxPEM {
 		return nil, fmt.Errorf("pki: %s: %d bytes is too large: want at most %d", what, len(text), maxPEM)
 	}
-	for rest := text; ; {
-		var found *pem.Block
-		found, rest = pem.Decode(rest)
-		if found == nil {
-			return nil, errors.New("pki: " + what + ": no PEM block of type " + types[0])
-		}
+	for found := range Blocks(text) {
 		if slices.Contains(types, found.Type) {
 			return found.Bytes, nil
 		}
 	}
+	return nil, errors.New("pki: " + what + ": no PEM block of type " + types[0])
 }
-
-func encode(kind string, der []byte) []byte {
-	return pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der})
-}
-
-// EncodeCert returns a certificate in PEM.
-func EncodeCert(cert *x509.Certificate) []byte { return encode(pemCert, cert.Raw) }

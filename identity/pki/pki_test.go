@@ -191,7 +191,7 @@ func TestRequestSaysNothingOfItsOwn(t *testing.T) {
 		Subject: pkix.Name{CommonName: "root"}, DNSNames: []string{"store.east"},
 		IPAddresses: []net.IP{{172, 29, 1, 2}},
 	}, key))(t)
-	cert := must(ParseCert(must(a.Sign(encode(pemRequest, der), Request{User: "peer-west-aaaaaaaa"}, start))(t)))(t)
+	cert := must(ParseCert(must(a.Sign(EncodePEM(pemRequest, der), Request{User: "peer-west-aaaaaaaa"}, start))(t)))(t)
 	if cert.Subject.CommonName != "peer-west-aaaaaaaa" || len(cert.DNSNames) != 0 ||
 		len(cert.IPAddresses) != 0 || cert.IsCA {
 		t.Errorf("%q for %v %v, CA %v", cert.Subject, cert.DNSNames, cert.IPAddresses, cert.IsCA)
@@ -218,9 +218,9 @@ func TestBadRequestsAreRefused(t *testing.T) {
 	}{
 		{"empty", nil, ok, "no PEM block"},
 		{"no request", a.CertPEM(), ok, "no PEM block of type CERTIFICATE REQUEST"},
-		{"damaged", encode(pemRequest, []byte("x")), ok, "CSR: "},
-		{"signature of another key", encode(pemRequest, forged), ok, "signature does not match"},
-		{"RSA", encode(pemRequest, weak), ok, "want an ECDSA key on P-256"},
+		{"damaged", EncodePEM(pemRequest, []byte("x")), ok, "CSR: "},
+		{"signature of another key", EncodePEM(pemRequest, forged), ok, "signature does not match"},
+		{"RSA", EncodePEM(pemRequest, weak), ok, "want an ECDSA key on P-256"},
 		{"too long", make([]byte, maxPEM+1), ok, "too large"},
 		{"no user", good, Request{}, `user ""`},
 		{"a user with a line break", good, Request{User: "a\nb"}, "letters, digits"},
@@ -281,7 +281,7 @@ func FuzzParse(f *testing.F) {
 	requestBlock, _ := pem.Decode(request)
 	f.Add(block.Bytes, requestBlock.Bytes)
 	f.Fuzz(func(t *testing.T, x, y []byte) {
-		for _, text := range [][]byte{x, encode(pemCert, x), encode(pemRequest, x)} {
+		for _, text := range [][]byte{x, EncodePEM(pemCert, x), EncodePEM(pemRequest, x)} {
 			if cert, err := ParseCert(text); err == nil {
 				FingerprintOf(cert)
 				Due(cert, start)
@@ -292,7 +292,7 @@ func FuzzParse(f *testing.F) {
 					t.Errorf("signed %v, %v", signed, err)
 				}
 			}
-			for _, key := range [][]byte{y, encode(pemKey, y)} {
+			for _, key := range [][]byte{y, EncodePEM(pemKey, y)} {
 				if parsed, err := ParseAuthority(text, key); err == nil {
 					parsed.KeyPEM()
 				}

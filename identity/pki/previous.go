@@ -103,7 +103,7 @@ func (p Pair) separated() Pair {
 }
 
 func filterPEM(text []byte, certs bool) (kept []byte) {
-	for b, rest := pem.Decode(text); b != nil; b, rest = pem.Decode(rest) {
+	for b := range Blocks(text) {
 		if (b.Type == pemCert) == certs {
 			kept = append(kept, pem.EncodeToMemory(b)...)
 		}

@@ -26,7 +26,7 @@ func NewRequest() (request, key []byte, err error) {
 	if err != nil {
 		return nil, nil, errors.New("pki: cannot encode a new private key")
 	}
-	return encode(pemRequest, der), encode(pemKey, keyDER), nil
+	return EncodePEM(pemRequest, der), EncodePEM(pemKey, keyDER), nil
 }
 
 // Sign issues a certificate for the public key in a PEM-encoded PKCS #10 CSR,

@@ -11,6 +11,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"causeway/internal/phrase"
 )
 
 // A Field is an unknown field, or an unknown value of a known one.
@@ -97,11 +99,7 @@ func (l List) String() string {
 		names = append(names, name)
 	}
 
-	text := strings.Join(names, ", ")
-	if more := len(l) - maxNamed; more > 0 {
-		text += fmt.Sprintf(" and %d more", more)
-	}
-	return text
+	return phrase.SomeOf(names, len(l))
 }
 
 // Err says why the fields keep something from being served. It is nil if there are none.

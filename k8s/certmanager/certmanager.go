@@ -67,7 +67,8 @@ func (c certManager) sign(ctx context.Context, r upstream.Request) (upstream.Res
 			*metav1.NewPreconditionDeleteOptions(string(created.GetUID())))
 	}()
 	deadline := time.Now().Add(issuerTimeout)
-	for pause := 250 * time.Millisecond; wait.Sleep(ctx, pause); pause = min(2*pause, 5*time.Second) {
+	pauses := wait.NewBackoff(250*time.Millisecond, 5*time.Second)
+	for wait.Sleep(ctx, pauses.NextBackOff()) {
 		current, err := c.requests.Get(ctx, c.name, metav1.GetOptions{})
 		if apierrors.IsNotFound(err) || (err == nil && current.GetUID() != created.GetUID()) {
 			return upstream.Response{}, errors.New("it was deleted before it was signed")

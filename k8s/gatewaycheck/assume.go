@@ -1,11 +1,8 @@
 package gatewaycheck
 
 import (
-	"crypto/ed25519"
-	"crypto/rand"
 	"crypto/x509"
 	"encoding/json"
-	"encoding/pem"
 	"regexp"
 	"slices"
 	"strconv"
@@ -13,6 +10,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"causeway/identity/pki"
 	"causeway/k8s/objects"
 	"causeway/lb/gateway/routepolicy"
 	"causeway/lb/routing"
@@ -76,13 +74,8 @@ const anyHash = "{SHA}AAAAAAAAAAAAAAAAAAAAAAAAAAA="
 
 // throwawayKeyPair returns a self-signed CA certificate and its key, in PEM.
 var throwawayKeyPair = sync.OnceValues(func() (certificate, key string) {
-	// None of these calls can fail with such input.
-	public, private, _ := ed25519.GenerateKey(nil)
-	template := &x509.Certificate{IsCA: true, BasicConstraintsValid: true}
-	der, _ := x509.CreateCertificate(rand.Reader, template, template, public, private)
-	keyDER, _ := x509.MarshalPKCS8PrivateKey(private)
-	return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})),
-		string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: keyDER}))
+	pair, _ := pki.SelfSigned(&x509.Certificate{IsCA: true, BasicConstraintsValid: true}) // This template is valid.
+	return string(pair.Cert), string(pair.Key)
 })
 
 // mentionedPorts returns the ports that objects use of a Service: those beside its

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"causeway/internal/iprange"
 	"causeway/k8s/migrate/internal/placeholder"
 	"causeway/policy"
 	"causeway/policy/manifest"
@@ -82,7 +83,7 @@ func overlaps(block netip.Prefix, except, others []netip.Prefix) bool {
 		if block.Bits() > common.Bits() {
 			common = block
 		}
-		return !slices.ContainsFunc(except, func(e netip.Prefix) bool { return e.Bits() <= common.Bits() && e.Overlaps(common) })
+		return !iprange.AnyContains(except, common)
 	})
 }
 

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"causeway/internal/iprange"
 )
 
 const (
@@ -183,7 +185,7 @@ func (p Pools) invalid(nodes []Node) (problems []problem) {
 	for _, o := range all {
 		var what string
 		switch {
-		case !within(o.cidr, p.CIDRs):
+		case !iprange.AnyContains(p.CIDRs, o.cidr):
 			what = fmt.Sprintf("is outside the cluster's %v", p.CIDRs)
 		case last.cidr.Overlaps(o.cidr):
 			what = fmt.Sprintf("overlaps %s of node %s", last.cidr, last.node.Name)

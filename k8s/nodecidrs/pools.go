@@ -18,6 +18,7 @@ import (
 	"slices"
 
 	"causeway/identity"
+	"causeway/internal/iprange"
 )
 
 // The default mask sizes are kube-controller-manager's.
@@ -104,12 +105,8 @@ func firstFree(pools []netip.Prefix, size int, taken []netip.Prefix) (netip.Pref
 // couldPick reports whether cidrs have the families, pools and sizes of a new node's.
 func (p Pools) couldPick(cidrs []netip.Prefix) bool {
 	return slices.EqualFunc(cidrs, p.families(), func(cidr netip.Prefix, pools []netip.Prefix) bool {
-		return cidr.Bits() == p.maskSize(cidr) && within(cidr, pools)
+		return cidr.Bits() == p.maskSize(cidr) && iprange.AnyContains(pools, cidr)
 	})
-}
-
-func within(cidr netip.Prefix, pools []netip.Prefix) bool {
-	return slices.ContainsFunc(pools, func(p netip.Prefix) bool { return p.Bits() <= cidr.Bits() && p.Overlaps(cidr) })
 }
 
 func overlap(a, b []netip.Prefix) bool {

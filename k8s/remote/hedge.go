@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"k8s.io/apimachinery/pkg/types"
+
+	"causeway/internal/wait/hedge"
 )
 
 const (
@@ -35,7 +37,7 @@ func (a *agent) dialAny(ctx context.Context, args []string) (net.Conn, error) {
 	}
 
 	pods = pods[:min(len(pods), maxAttempts)]
-	conn, winner, err := hedge(ctx, len(pods), func(ctx context.Context, i int) (net.Conn, error) {
+	conn, winner, err := dialFirst(ctx, len(pods), func(ctx context.Context, i int) (net.Conn, error) {
 		one := *a
 		one.pods = pods[i : i+1]
 		return dialOne(ctx, &one, args)
@@ -50,45 +52,33 @@ func (a *agent) dialAny(ctx context.Context, args []string) (net.Conn, error) {
 type attempt struct {
 	index int
 	conn  net.Conn
-	err   error
 }
 
-// hedge starts up to n dials, each when an earlier one has failed or hedgeDelay has passed. It
-// returns the first connection and its index, or else the first error.
-func hedge(ctx context.Context, n int, dial func(context.Context, int) (net.Conn, error)) (net.Conn, int, error) {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-
-	results := make(chan attempt)
-	run := func(index int) {
-		conn, err := dial(ctx, index)
-		select {
-		case results <- attempt{index, conn, err}:
-		case <-ctx.Done():
-			if err == nil {
-				conn.Close()
-			}
-		}
+// dialFirst starts up to n dials, each when an earlier one has failed or hedgeDelay has passed. It
+// returns the first connection and its index, or else the earliest error.
+func dialFirst(ctx context.Context, n int, dial func(context.Context, int) (net.Conn, error)) (net.Conn, int, error) {
+	indexes := make([]int, n)
+	for i := range indexes {
+		indexes[i] = i
 	}
 
+	var failed sync.Once
 	var firstErr error
-	for started, failed := 0, 0; failed < n; {
-		if started < n {
-			go run(started)
-			started++
+	try := func(ctx context.Context, index int) (attempt, bool) {
+		if ctx.Err() != nil {
+			return attempt{}, false
 		}
-
-		select {
-		case result := <-results:
-			if result.err == nil {
-				return result.conn, result.index, nil
-			}
-			firstErr = cmp.Or(firstErr, result.err)
-			failed++
-		case <-time.After(hedgeDelay):
-		case <-ctx.Done():
-			return nil, 0, ctx.Err()
+		conn, err := dial(ctx, index)
+		if err != nil {
+			failed.Do(func() { firstErr = err })
 		}
+		return attempt{index, conn}, err == nil
 	}
-	return nil, 0, firstErr
+
+	attempts, ok := hedge.FirstAfter(ctx, hedgeDelay, indexes, try, func(late attempt) { late.conn.Close() })
+	if !ok {
+		return nil, 0, cmp.Or(ctx.Err(), firstErr)
+	}
+	winner := attempts[len(attempts)-1]
+	return winner.conn, winner.index, nil
 }

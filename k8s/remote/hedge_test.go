@@ -30,7 +30,7 @@ func TestDeadNodeDoesNotBlockTheDial(t *testing.T) {
 			defer cancel()
 
 			began := time.Now()
-			_, winner, err := hedge(ctx, len(test.pods), func(ctx context.Context, i int) (net.Conn, error) {
+			_, winner, err := dialFirst(ctx, len(test.pods), func(ctx context.Context, i int) (net.Conn, error) {
 				delays := map[string]time.Duration{"slow": 2 * hedgeDelay, "silent": time.Hour}
 				select {
 				case <-time.After(delays[test.pods[i]]):

@@ -3,9 +3,9 @@
 package rollback
 
 import (
-	"fmt"
 	"slices"
-	"strings"
+
+	"causeway/internal/phrase"
 )
 
 // Unchecked describes the uses that leave no trace in the cluster.
@@ -30,11 +30,7 @@ type Loss struct {
 
 // UsedBy lists the users.
 func (l Loss) UsedBy() string {
-	text := strings.Join(l.Users, ", ")
-	if more := l.Count - len(l.Users); more > 0 {
-		text += fmt.Sprintf(" and %d more", more)
-	}
-	return text
+	return phrase.SomeOf(l.Users, l.Count)
 }
 
 // Losses has one Loss per feature.

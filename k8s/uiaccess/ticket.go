@@ -7,13 +7,14 @@ import (
 	"crypto/sha256"
 	"crypto/x509"
 	"crypto/x509/pkix"
-	"encoding/pem"
 	"fmt"
 	"strings"
 	"time"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"causeway/identity/pki"
 )
 
 // A ticket proves a user's identity to the UI without giving it their credential.
@@ -61,7 +62,7 @@ func (k *Kubernetes) newTicket(ctx context.Context) (string, error) {
 	ticket := rand.Text()
 	var object ticketObject
 	object.Metadata.Name = ticketName(ticket)
-	object.Spec.Request = pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: request})
+	object.Spec.Request = pki.EncodePEM("CERTIFICATE REQUEST", request)
 	object.Spec.SignerName = ticketSigner
 	object.Spec.Usages = []string{"digital signature"}
 	if err := k.create(ctx, ticketsPath, &object); err != nil {

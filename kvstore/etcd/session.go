@@ -193,6 +193,7 @@ func (s *session) markStale() {
 // run keeps the lease alive and recovers from outages, until ctx ends.
 func (s *session) run(ctx context.Context, c *connTracker) {
 	generation := c.currentGeneration()
+	pauses := wait.NewBackoff(50*time.Millisecond, maxBackoff)
 	retry := time.Duration(0)
 	for {
 		timer := time.NewTimer(s.pause(retry))
@@ -208,8 +209,9 @@ func (s *session) run(ctx context.Context, c *connTracker) {
 		}
 		timer.Stop()
 		if err := s.refresh(ctx); err != nil {
-			retry = min(max(2*retry, 50*time.Millisecond), maxBackoff)
+			retry = pauses.NextBackOff()
 		} else {
+			pauses.Reset()
 			retry = 0
 		}
 	}

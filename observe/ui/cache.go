@@ -4,6 +4,8 @@ import (
 	"context"
 	"sync"
 	"time"
+
+	"github.com/hashicorp/golang-lru/v2/simplelru"
 )
 
 // fetchTimeout allows for setting up a pod exec session on a busy API server.
@@ -12,21 +14,21 @@ const fetchTimeout = 15 * time.Second
 // cache shares the agents' responses among browser tabs. Fetches run in the
 // background, at most one for each key, so a slow agent never blocks a page.
 type cache struct {
-	ctx                    context.Context
-	cancel                 context.CancelFunc
-	fetches                sync.WaitGroup
-	maxEntries, maxRunning int
+	ctx        context.Context
+	cancel     context.CancelFunc
+	fetches    sync.WaitGroup
+	maxRunning int
 
 	mu      sync.Mutex
-	entries map[string]*entry
+	entries *simplelru.LRU[string, *entry]
 	running int
 }
 
 type entry struct {
 	value any
 	err   error
-	// at is the time of value. began and used are those of the latest fetch and load.
-	at, began, used time.Time
+	// at is the time of value. began is the start of the latest fetch.
+	at, began time.Time
 	// done is closed when the running fetch ends, and nil if there is none.
 	done chan struct{}
 }
@@ -47,7 +49,8 @@ func (r result[T]) loaded() bool { return !r.at.IsZero() }
 type freshness struct{ maxAge, wait time.Duration }
 
 func newCache(maxEntries, maxRunning int) *cache {
-	c := &cache{maxEntries: maxEntries, maxRunning: maxRunning, entries: map[string]*entry{}}
+	entries, _ := simplelru.NewLRU[string, *entry](max(maxEntries, 1), nil) // Only a size below 1 is an error.
+	c := &cache{maxRunning: maxRunning, entries: entries}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 	return c
 }
@@ -85,22 +88,12 @@ func load[T any](ctx context.Context, c *cache, key string, f freshness, fetch f
 
 // entry makes room for a new key by evicting the least recently used one.
 func (c *cache) entry(key string) *entry {
-	if c.entries[key] == nil {
-		if len(c.entries) >= c.maxEntries {
-			oldest := ""
-			used := time.Now()
-			for k, e := range c.entries {
-				if !e.used.After(used) {
-					oldest = k
-					used = e.used
-				}
-			}
-			delete(c.entries, oldest)
-		}
-		c.entries[key] = &entry{}
+	e, ok := c.entries.Get(key)
+	if !ok {
+		e = &entry{}
+		c.entries.Add(key, e)
 	}
-	c.entries[key].used = time.Now()
-	return c.entries[key]
+	return e
 }
 
 func (c *cache) start(e *entry, fetch func(context.Context) (any, error)) {

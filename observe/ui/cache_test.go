@@ -50,8 +50,8 @@ func TestCacheBoundsHangingFetches(t *testing.T) {
 				return 0, ctx.Err()
 			})
 		}
-		if took := time.Since(began); fetches.Load() != 2 || len(c.entries) != 4 || took != 2*time.Second {
-			t.Errorf("got %d fetches and %d entries after %v, want 2 and 4 after 2s", fetches.Load(), len(c.entries), took)
+		if took := time.Since(began); fetches.Load() != 2 || c.entries.Len() != 4 || took != 2*time.Second {
+			t.Errorf("got %d fetches and %d entries after %v, want 2 and 4 after 2s", fetches.Load(), c.entries.Len(), took)
 		}
 	})
 }

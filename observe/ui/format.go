@@ -4,12 +4,13 @@ import (
 	"fmt"
 	"html/template"
 	"math"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
 
+	"causeway/internal/phrase"
+	"causeway/internal/shell"
 	"causeway/observe/flow"
 	"causeway/observe/overview"
 )
@@ -131,22 +132,14 @@ func clip(limit int, text string) string {
 
 // some lists the first few names.
 func some(names []string) string {
-	const limit = 5
-	if len(names) > limit {
-		return fmt.Sprintf("%s and %d more", strings.Join(names[:limit], ", "), len(names)-limit)
-	}
-	return strings.Join(names, ", ")
+	return phrase.Some(names, 5)
 }
-
-var plainWord = regexp.MustCompile(`^[-\w./:=@,]+$`)
 
 // shellLine quotes words, because users paste commands that contain names.
 func shellLine(words []string) string {
 	words = slices.Clone(words)
 	for i, word := range words {
-		if !plainWord.MatchString(word) {
-			words[i] = "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
-		}
+		words[i] = shell.Quote(word)
 	}
 	return strings.Join(words, " ")
 }

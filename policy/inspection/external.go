@@ -3,11 +3,12 @@ package inspection
 import (
 	"crypto/tls"
 	"crypto/x509"
-	"encoding/pem"
 	"fmt"
 	"slices"
 	"strings"
 	"time"
+
+	"causeway/identity/pki"
 )
 
 // handover is how long a new intermediate waits before it signs. That covers the
@@ -25,7 +26,7 @@ func ParseExternal(name, chain, key, roots string) (*Root, error) {
 	// The time is checked for each node's CA, with a better message.
 	opts := x509.VerifyOptions{Roots: x509.NewCertPool(), Intermediates: x509.NewCertPool()}
 	opts.Intermediates.AppendCertsFromPEM([]byte(chain))
-	for block, rest := pem.Decode([]byte(roots)); block != nil; block, rest = pem.Decode(rest) {
+	for block := range pki.Blocks([]byte(roots)) {
 		root, err := x509.ParseCertificate(block.Bytes)
 		if err != nil {
 			return nil, reject("%s has an invalid root: %v", name, err)

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"causeway/identity/pki"
 	"causeway/policy"
 )
 
@@ -37,7 +38,7 @@ func corporateCA(t *testing.T, change func(root, intermediate *x509.Certificate)
 		if err != nil {
 			t.Fatal(err)
 		}
-		certs[i] = string(encodeCertificate(der))
+		certs[i] = string(pki.EncodePEM("CERTIFICATE", der))
 	}
 	key, _ := x509.MarshalPKCS8PrivateKey(keys[1])
 	return ParseExternal("the CA", certs[1], string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key})), certs[0])
@@ -69,7 +70,7 @@ func TestNodeCAUnderAnExternalCA(t *testing.T) {
 	}
 	opts := x509.VerifyOptions{Roots: x509.NewCertPool(), Intermediates: x509.NewCertPool()}
 	opts.Roots.AppendCertsFromPEM([]byte(root.Bundle()))
-	opts.Intermediates.AppendCertsFromPEM(encodeCertificate(r.Chain[0]))
+	opts.Intermediates.AppendCertsFromPEM(pki.EncodePEM("CERTIFICATE", r.Chain[0]))
 	if _, err := ca.Verify(opts); err != nil || ca.NotAfter.After(root.pair.Leaf.NotAfter) {
 		t.Errorf("the node's CA ends at %v: %v", ca.NotAfter, err)
 	}

@@ -2,16 +2,16 @@ package inspection
 
 import (
 	"crypto/ecdsa"
-	"crypto/elliptic"
 	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
 	"crypto/x509/pkix"
-	"encoding/pem"
 	"net"
 	"slices"
 	"strings"
 	"time"
+
+	"causeway/identity/pki"
 )
 
 const (
@@ -35,23 +35,14 @@ type Root struct {
 
 // NewRoot returns the certificate and key of a new root, in PEM form.
 func NewRoot(cluster string, now time.Time) (cert, key []byte, err error) {
-	private, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		return nil, nil, err
-	}
 	template := &x509.Certificate{
 		// With a unique name, a client can trust an old and a new root at once.
 		Subject:   pkix.Name{CommonName: "Causeway TLS inspection", OrganizationalUnit: []string{cluster}, SerialNumber: rand.Text()[:12]},
 		NotBefore: now.Add(-clockSkew), NotAfter: now.Add(rootLifetime),
 		IsCA: true, BasicConstraintsValid: true, MaxPathLen: 1, KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageCRLSign,
 	}
-	if cert, err = x509.CreateCertificate(rand.Reader, template, template, private.Public(), private); err != nil {
-		return nil, nil, err
-	}
-	if key, err = x509.MarshalPKCS8PrivateKey(private); err != nil {
-		return nil, nil, err
-	}
-	return encodeCertificate(cert), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key}), nil
+	pair, err := pki.SelfSigned(template)
+	return pair.Cert, pair.Key, err
 }
 
 // ParseRoot reads what NewRoot has returned. Its error is a [Rejection].
@@ -67,7 +58,7 @@ func ParseRoot(cert, key []byte) (*Root, error) {
 // Bundle returns what clients have to trust, in PEM form.
 func (r *Root) Bundle() (bundle string) {
 	for _, root := range r.roots {
-		bundle += string(encodeCertificate(root.Raw))
+		bundle += string(pki.EncodeCert(root))
 	}
 	return bundle
 }

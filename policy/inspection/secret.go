@@ -4,12 +4,12 @@ import (
 	"cmp"
 	"crypto/tls"
 	"crypto/x509"
-	"encoding/pem"
 	"fmt"
 	"time"
 
 	"golang.org/x/net/http/httpguts"
 
+	"causeway/identity/pki"
 	"causeway/policy"
 )
 
@@ -84,9 +84,9 @@ func (s *Secret) setPair(chain, key []byte, now time.Time) error {
 func (s *Secret) setCA(text []byte, now time.Time) error {
 	var last time.Time
 	var all []byte
-	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
+	for block := range pki.Blocks(text) {
 		if c, err := x509.ParseCertificate(block.Bytes); err == nil {
-			all = append(all, encodeCertificate(c.Raw)...)
+			all = append(all, pki.EncodeCert(c)...)
 			if c.NotAfter.After(last) {
 				last = c.NotAfter
 			}
@@ -104,13 +104,9 @@ func (s *Secret) setCA(text []byte, now time.Time) error {
 	return nil
 }
 
-func encodeCertificate(der []byte) []byte {
-	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})
-}
-
 // Covers is [Covers] for the certificate in the Secret.
 func (s Secret) Covers(name string) bool {
-	for block, rest := pem.Decode([]byte(s.Chain)); block != nil; block, rest = pem.Decode(rest) {
+	for block := range pki.Blocks([]byte(s.Chain)) {
 		if leaf, err := x509.ParseCertificate(block.Bytes); err == nil {
 			return Covers(leaf, name)
 		}

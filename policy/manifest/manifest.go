@@ -15,6 +15,7 @@ import (
 
 	"causeway/internal/annotations"
 	"causeway/internal/kinds"
+	"causeway/internal/phrase"
 	"causeway/internal/validate"
 	"causeway/policy"
 )
@@ -188,13 +189,10 @@ func (r *reader) reject(field, format string, args ...any) {
 }
 
 func (r *reader) err() error {
-	switch more := len(r.refused) - maxMessages; {
-	case len(r.refused) == 0:
+	if len(r.refused) == 0 {
 		return nil
-	case more > 0:
-		return fmt.Errorf("%s; and %d more", strings.Join(r.refused[:maxMessages], "; "), more)
 	}
-	return errors.New(strings.Join(r.refused, "; "))
+	return errors.New(strings.Join(phrase.Shorten(r.refused, maxMessages, "and %d more"), "; "))
 }
 
 // rules parses each rule of a list independently. read receives a rule with its

@@ -93,10 +93,7 @@ func (c *Client) PublicKey() []byte {
 
 // Kick asks the caller of Configure to call it again.
 func (c *Client) Kick() {
-	select {
-	case c.kicked <- struct{}{}:
-	default:
-	}
+	wait.Notify(c.kicked)
 }
 
 // Kicked receives a value after Kick.

@@ -14,6 +14,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"causeway/internal/wait"
 	"causeway/tunnel/internal/conntrack"
 	"causeway/tunnel/internal/rtnl"
 )
@@ -90,10 +91,7 @@ func (r *Reached) SetMesh(mesh, shared []netip.Prefix) {
 	for _, p := range r.mesh {
 		if !now.prefixes[p] {
 			r.leaving = append(r.leaving, p)
-			select {
-			case r.left <- struct{}{}:
-			default:
-			}
+			wait.Notify(r.left)
 		}
 	}
 	r.mesh = mesh

@@ -7,6 +7,7 @@ import (
 
 	"golang.zx2c4.com/wireguard/wgctrl/wgtypes"
 
+	"causeway/internal/wait"
 	"causeway/tunnel/internal/rtnl"
 	"causeway/tunnel/upkeep"
 )
@@ -216,8 +217,5 @@ func (w *WireGuard) fail(s *slot, err error, now time.Time) {
 }
 
 func (w *WireGuard) wake() {
-	select {
-	case w.wakeup <- struct{}{}:
-	default:
-	}
+	wait.Notify(w.wakeup)
 }

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 
+	"causeway/internal/phrase"
 	"causeway/internal/version"
 	"causeway/lb"
 )
@@ -30,10 +31,7 @@ func (s Snapshot) Problems(services []lb.Name) (all []string) {
 	}
 	slices.Sort(all)
 	all = slices.Compact(all)
-	if len(all) > maxProblems {
-		return append(all[:maxProblems], fmt.Sprintf("%d more problems with boundaries", len(all)-maxProblems))
-	}
-	return all
+	return phrase.Shorten(all, maxProblems, "%d more problems with boundaries")
 }
 
 func (s Snapshot) problemsOf(name lb.Name) (all []string) {

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"causeway/internal/phrase"
 	"causeway/lb/globaldns"
 	"causeway/observe/api"
 )
@@ -151,8 +152,5 @@ func (f *Feed) servesLocked(cluster, zone string) bool {
 // first sorts problems, and replaces all but maxReported with their number.
 func first(problems []string, subjects string) []string {
 	slices.Sort(problems)
-	if more := len(problems) - maxReported; more > 0 {
-		return append(problems[:maxReported], fmt.Sprintf("%d more %s have problems", more, subjects))
-	}
-	return problems
+	return phrase.Shorten(problems, maxReported, "%d more "+subjects+" have problems")
 }

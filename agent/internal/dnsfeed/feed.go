@@ -23,6 +23,7 @@ import (
 	"causeway/identity"
 	"causeway/internal/companion"
 	"causeway/internal/scope"
+	"causeway/internal/wait"
 	"causeway/kvstore"
 	"causeway/lb/globaldns"
 )
@@ -273,7 +274,7 @@ func (f *Feed) readCluster(read statedb.ReadTxn, cluster string) {
 		}
 		f.peers[cluster] = p
 	}
-	wake(f.changed)
+	wait.Notify(f.changed)
 }
 
 func allQuarantined(t *table.Tables, read statedb.ReadTxn, cluster string) (all bool) {
@@ -317,7 +318,7 @@ func (f *Feed) resolve() {
 	}
 	f.stale = map[string]struct{}{}
 	f.serversStale = false
-	wake(f.changed)
+	wait.Notify(f.changed)
 }
 
 // clustersLocked returns the state of the local cluster and of each peer.
@@ -355,12 +356,4 @@ func (f *Feed) nextUpdate(replace bool) globaldns.Update {
 	}
 	f.unsent = map[string]struct{}{}
 	return u
-}
-
-// wake signals the channel without blocking.
-func wake(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
 }

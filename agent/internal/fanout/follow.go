@@ -117,7 +117,8 @@ func (f *follower) run(caller context.Context, yield func(flow.Item) error) erro
 func (f *follower) retry(ctx context.Context, yield func(flow.Item) error) error {
 	f.latest = map[string]time.Time{}
 	reported := false
-	for retry := minRetry; ; retry = min(2*retry, maxRetry) {
+	pauses := wait.NewBackoff(minRetry, maxRetry)
+	for {
 		s := f.current()
 		responded := false
 		err := f.attempt(ctx, s, func(item flow.Item) error {
@@ -135,7 +136,7 @@ func (f *follower) retry(ctx context.Context, yield func(flow.Item) error) error
 		}
 		if responded {
 			reported = false
-			retry = minRetry
+			pauses.Reset()
 		}
 		if !reported {
 			reported = true
@@ -144,7 +145,7 @@ func (f *follower) retry(ctx context.Context, yield func(flow.Item) error) error
 			}
 		}
 		f.resumed = true
-		if !wait.Sleep(ctx, retry) {
+		if !wait.Sleep(ctx, pauses.NextBackOff()) {
 			return ctx.Err()
 		}
 	}

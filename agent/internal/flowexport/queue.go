@@ -74,13 +74,13 @@ func (q *queue) add(r *flow.Record) {
 func (q *queue) run(ctx context.Context, stop <-chan struct{}) {
 	defer q.writer.close()
 	batch := make([]*flow.Record, 0, batchLength)
-	delay := minBackoff
+	pauses := wait.NewBackoff(minBackoff, maxBackoff)
 	for q.await(&batch, stop) {
 		batch = q.write(ctx, batch)
 		if len(batch) == 0 {
-			delay = minBackoff
-		} else if wait.SleepUnless(stop, max(delay, q.throttle())) {
-			delay = min(2*delay, maxBackoff)
+			pauses.Reset()
+		} else {
+			wait.SleepUnless(stop, max(pauses.NextBackOff(), q.throttle()))
 		}
 	}
 	for len(batch)+len(q.records) > 0 {

@@ -3,7 +3,6 @@ package gate
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io/fs"
 	"net"
 	"net/http"
@@ -13,6 +12,7 @@ import (
 	"sync"
 	"time"
 
+	"causeway/internal/phrase"
 	"causeway/internal/wait"
 	"causeway/observe/api"
 )
@@ -107,9 +107,7 @@ func listPods(title string, pods map[string]bool) string {
 		return ""
 	}
 	slices.Sort(names)
-	if more := len(names) - maxListed; more > 0 {
-		names = append(names[:maxListed], fmt.Sprintf("and %d more", more))
-	}
+	names = phrase.Shorten(names, maxListed, "and %d more")
 	return "; " + title + ": " + strings.Join(names, ", ")
 }
 

@@ -20,6 +20,7 @@ import (
 
 	"causeway/clustermesh/table"
 	"causeway/identity"
+	"causeway/internal/wait"
 	"causeway/lb"
 	"causeway/observe/api"
 )
@@ -178,10 +179,7 @@ func (r *Recorder) pass(read statedb.ReadTxn, now time.Time) (changes []change, 
 		}
 	}
 	if modified {
-		select {
-		case r.unsaved <- struct{}{}:
-		default:
-		}
+		wait.Notify(r.unsaved)
 	}
 	return changes, len(r.tracker.unsettled) > 0
 }

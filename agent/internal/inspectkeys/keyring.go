@@ -109,10 +109,11 @@ func (k *Keyring) notify() {
 // needs any.
 func (k *Keyring) Run(ctx context.Context) {
 	var next <-chan time.Time
-	for retry := minBackoff; ; {
+	pauses := wait.NewBackoff(minBackoff, maxBackoff)
+	for {
 		select {
 		case <-k.wake:
-			retry = minBackoff
+			pauses.Reset()
 		case <-next:
 		case <-ctx.Done():
 			return
@@ -124,10 +125,9 @@ func (k *Keyring) Run(ctx context.Context) {
 		k.fetch(ctx)
 		if s := k.Status(); s.Failure == "" && len(s.Waiting)+len(s.Problems) == 0 {
 			next = time.After(refreshInterval)
-			retry = minBackoff
+			pauses.Reset()
 		} else {
-			next = time.After(retry)
-			retry = min(2*retry, maxBackoff)
+			next = time.After(pauses.NextBackOff())
 		}
 	}
 }

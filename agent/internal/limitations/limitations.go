@@ -6,9 +6,9 @@
 package limitations
 
 import (
-	"fmt"
 	"slices"
-	"strings"
+
+	"causeway/internal/phrase"
 )
 
 // maxNamed limits the objects that a message names.
@@ -17,8 +17,5 @@ const maxNamed = 3
 // some lists the first few names, sorted.
 func some(names []string) string {
 	names = slices.Compact(slices.Sorted(slices.Values(names)))
-	if len(names) <= maxNamed {
-		return strings.Join(names, ", ")
-	}
-	return fmt.Sprintf("%s and %d more", strings.Join(names[:maxNamed], ", "), len(names)-maxNamed)
+	return phrase.Some(names, maxNamed)
 }

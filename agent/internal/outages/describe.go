@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"causeway/clustermesh/gossip"
+	"causeway/internal/phrase"
 	"causeway/observe/api"
 )
 
@@ -111,7 +112,7 @@ func listNames(names []string, count int) string {
 	names = names[:min(len(names), namedNodes)]
 	switch last := len(names) - 1; {
 	case count > len(names):
-		return fmt.Sprintf("%s and %d more", strings.Join(names, ", "), count-len(names))
+		return phrase.SomeOf(names, count)
 	case last > 0:
 		return strings.Join(names[:last], ", ") + " and " + names[last]
 	}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"causeway/identity"
+	"causeway/internal/phrase"
 	"causeway/observe/api"
 )
 
@@ -77,8 +78,5 @@ func (f *failedAdds) problems(now time.Time) (problems []string) {
 		}
 	}
 
-	if more := len(problems) - maxReportedAdds; more > 0 {
-		problems = append(problems[:maxReportedAdds], fmt.Sprintf("the CNI ADD of %d more pods keeps failing", more))
-	}
-	return problems
+	return phrase.Shorten(problems, maxReportedAdds, "the CNI ADD of %d more pods keeps failing")
 }

@@ -96,7 +96,8 @@ const minConditionsInterval, maxConditionsInterval = 250 * time.Millisecond, 10 
 
 // syncConditions writes each policy's status conditions, until ctx is done.
 func (p *Policies) syncConditions(ctx context.Context) {
-	for interval := minConditionsInterval; wait.Sleep(ctx, minConditionsInterval); {
+	pauses := wait.NewBackoff(minConditionsInterval, maxConditionsInterval)
+	for wait.Sleep(ctx, minConditionsInterval) {
 		now := p.applied.Load()
 		all, keysKnown := p.listWithKeys(ctx, now)
 		p.addShares(ctx, now, all)
@@ -114,9 +115,8 @@ func (p *Policies) syncConditions(ctx context.Context) {
 		}
 		select {
 		case <-now.replaced:
-			interval = minConditionsInterval
-		case <-time.After(interval):
-			interval = min(2*interval, maxConditionsInterval)
+			pauses.Reset()
+		case <-time.After(pauses.NextBackOff()):
 		case <-ctx.Done():
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"time"
 
+	"causeway/internal/wait"
 	"causeway/lb/l7/state"
 )
 
@@ -23,7 +24,8 @@ const (
 // has exited. A proxy outlives the agent's container and its output, so it cannot
 // write there itself. It buffers the lines while no agent is reading.
 func (p *Proxies) copyAccessLog(ctx context.Context, proc *process) {
-	for delay := startupStatusInterval; ; delay = min(2*delay, time.Second) {
+	pauses := wait.NewBackoff(startupStatusInterval, time.Second)
+	for {
 		// This fails until the proxy listens, and always if it has other settings.
 		if body, err := proc.admin.open(ctx, http.MethodGet, state.AccessLogPath); err == nil {
 			if err := copyLines(p.cfg.AccessLogOutput, body); err != nil && ctx.Err() == nil {
@@ -32,7 +34,7 @@ func (p *Proxies) copyAccessLog(ctx context.Context, proc *process) {
 			body.Close()
 		}
 		select {
-		case <-time.After(delay):
+		case <-time.After(pauses.NextBackOff()):
 		case <-proc.exited:
 			return
 		case <-ctx.Done():

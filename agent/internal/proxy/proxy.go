@@ -178,10 +178,7 @@ func (p *Proxies) Serving() bool { return p.snapshot().current != nil }
 func (p *Proxies) Outage() string { return p.snapshot().outage }
 
 func (p *Proxies) wakeUp() {
-	select {
-	case p.wake <- struct{}{}:
-	default:
-	}
+	wait.Notify(p.wake)
 }
 
 // Run supervises the proxies until ctx is done, and leaves them running.

@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"time"
 
+	"causeway/internal/wait"
 	"causeway/lb/routing/proxyrecord"
 )
 
@@ -17,7 +18,8 @@ func (p *Proxies) readRecords(ctx context.Context, proc *process) {
 		return
 	}
 	sink := p.cfg.Records(p.cfg.Gateway)
-	for delay := startupStatusInterval; ; delay = min(2*delay, time.Second) {
+	pauses := wait.NewBackoff(startupStatusInterval, time.Second)
+	for {
 		// This fails until the proxy listens.
 		if body, err := proc.admin.open(ctx, http.MethodGet, proxyrecord.Path); err == nil {
 			err = proxyrecord.Read(body, sink)
@@ -28,7 +30,7 @@ func (p *Proxies) readRecords(ctx context.Context, proc *process) {
 			}
 		}
 		select {
-		case <-time.After(delay):
+		case <-time.After(pauses.NextBackOff()):
 		case <-proc.exited:
 			return
 		case <-ctx.Done():

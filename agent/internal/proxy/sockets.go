@@ -19,6 +19,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"causeway/internal/phrase"
 	"causeway/lb/l7/state"
 )
 
@@ -154,9 +155,7 @@ func (a adminClient) status(ctx context.Context, timeout time.Duration) (s state
 
 // sanitizeList limits and sanitizes a proxy's texts. what names them in the plural.
 func sanitizeList(texts []string, what string) []string {
-	if more := len(texts) - maxProblems; more > 0 {
-		texts = append(texts[:maxProblems:maxProblems], fmt.Sprintf("%d more %s", more, what))
-	}
+	texts = phrase.Shorten(texts, maxProblems, "%d more "+what)
 	for i := range texts {
 		texts[i] = sanitize(texts[i])
 	}

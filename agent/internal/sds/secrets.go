@@ -4,7 +4,6 @@ import (
 	"crypto/sha256"
 	"crypto/x509"
 	"encoding/hex"
-	"encoding/pem"
 	"maps"
 	"slices"
 	"strings"
@@ -17,6 +16,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/anypb"
+
+	"causeway/identity/pki"
 )
 
 // Resource names. The caller's SPIFFE ID and those of trust domains are names too.
@@ -87,7 +88,7 @@ func (c identity) secret(name string, plain bool) (*tlsv3.Secret, error) {
 	switch name {
 	case nameSVID, c.svid.SpiffeId:
 		chain, err := certificates(c.svid.X509Svid)
-		key := pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: c.svid.X509SvidKey})
+		key := pki.EncodePEM("PRIVATE KEY", c.svid.X509SvidKey)
 		return &tlsv3.Secret{Type: &tlsv3.Secret_TlsCertificate{
 			TlsCertificate: &tlsv3.TlsCertificate{CertificateChain: chain, PrivateKey: inline(key)},
 		}}, err
@@ -142,11 +143,7 @@ func validation(context *tlsv3.CertificateValidationContext) *tlsv3.Secret {
 // certificates converts concatenated DER to PEM.
 func certificates(der []byte) (*corev3.DataSource, error) {
 	certs, err := x509.ParseCertificates(der)
-	var text []byte
-	for _, cert := range certs {
-		text = append(text, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert.Raw})...)
-	}
-	return inline(text), err
+	return inline(pki.EncodeCerts(certs)), err
 }
 
 func inline(data []byte) *corev3.DataSource {

@@ -4,6 +4,7 @@ import (
 	"github.com/cilium/statedb"
 
 	"causeway/agent/internal/boundary"
+	"causeway/internal/wait"
 )
 
 // Boundaries returns the selectors of causeway.io/only-clusters that are in use.
@@ -12,7 +13,7 @@ func (b *Deriver) Boundaries() *boundary.Memory { return &b.views.boundaries }
 // ReleaseBoundaries stops applying those of the previous agent. It never blocks.
 func (b *Deriver) ReleaseBoundaries() {
 	b.views.boundaries.Release()
-	signal(b.recheckBounded)
+	wait.Notify(b.recheckBounded)
 }
 
 // markBounded marks the services that have a boundary as dirty.

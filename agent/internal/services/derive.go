@@ -19,6 +19,7 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/identity"
 	"causeway/internal/cilium"
+	"causeway/internal/wait"
 	"causeway/lb"
 )
 
@@ -150,18 +151,11 @@ func (b *Deriver) Flush(ctx context.Context) error {
 
 // Recheck schedules re-evaluation of all services and their backends. It never
 // blocks.
-func (b *Deriver) Recheck() { signal(b.recheck) }
+func (b *Deriver) Recheck() { wait.Notify(b.recheck) }
 
 // RecheckAddresses schedules re-evaluation of all frontends after the guard's
 // inputs change. Its cost does not depend on the backends. It never blocks.
-func (b *Deriver) RecheckAddresses() { signal(b.recheckAddrs) }
-
-func signal(ch chan struct{}) {
-	select {
-	case ch <- struct{}{}:
-	default:
-	}
-}
+func (b *Deriver) RecheckAddresses() { wait.Notify(b.recheckAddrs) }
 
 // inputs returns the watcher of the source tables. Services come first, so that
 // backend changes can be skipped for a service that is derived as a whole.

@@ -173,7 +173,7 @@ func (d *proxyDrains) findIdle(t *table.Tables, inUse func([]netip.AddrPort) (ma
 		busy := slices.ContainsFunc(s.addresses(), func(a netip.AddrPort) bool { return used[a] })
 		if !busy && d.draining[name] == s {
 			d.idle[name] = s
-			signal(d.changed)
+			wait.Notify(d.changed)
 		}
 	}
 }

@@ -10,6 +10,7 @@ import (
 
 	"causeway/clustermesh/table"
 	"causeway/identity"
+	"causeway/internal/wait"
 	"causeway/lb"
 )
 
@@ -33,7 +34,7 @@ type localRedirects struct {
 // SetLocalRedirects replaces the local redirects. It never blocks.
 func (b *Deriver) SetLocalRedirects(all []lb.LocalRedirect) {
 	b.redirects.wanted.Store(&all)
-	signal(b.redirects.changed)
+	wait.Notify(b.redirects.changed)
 }
 
 // syncRedirects updates the frontends and targets of all local redirects.

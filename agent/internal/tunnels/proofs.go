@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"log/slog"
 	"maps"
-	"math/rand/v2"
 	"net/netip"
 	"slices"
 	"sync"
@@ -160,7 +159,9 @@ func (p *Proofs) track(ctx context.Context, n identity.Node, gone bool) {
 
 func (p *Proofs) repeat(ctx context.Context, a *attempt, slots chan struct{}) {
 	defer a.cancel()
-	for backoff := minProofBackoff; ; backoff = min(2*backoff, maxProofBackoff) {
+	pauses := wait.NewBackoff(minProofBackoff, maxProofBackoff)
+	pauses.RandomizationFactor = 0.5 // All of this cluster's nodes call a new node at once.
+	for {
 		select {
 		case slots <- struct{}{}:
 		case <-ctx.Done():
@@ -173,8 +174,7 @@ func (p *Proofs) repeat(ctx context.Context, a *attempt, slots chan struct{}) {
 
 		p.record(a, err)
 
-		// All of this cluster's nodes call a new node at once, so they spread their retries.
-		if err == nil || !wait.Sleep(ctx, backoff/2+rand.N(backoff)) {
+		if err == nil || !wait.Sleep(ctx, pauses.NextBackOff()) {
 			return
 		}
 	}

@@ -38,16 +38,16 @@ type trustStore struct {
 
 // pollTrust polls this cluster's bundle until ctx ends.
 func (s *trustStore) pollTrust(ctx context.Context) {
-	for retry := minBackoff; ctx.Err() == nil; {
+	retries := wait.NewBackoff(minBackoff, maxBackoff)
+	for ctx.Err() == nil {
 		healthy := s.refreshTrust(ctx)
 		s.mu.Lock()
 		pause := svid.PollInterval(s.latest.TTL)
 		s.mu.Unlock()
 		if healthy {
-			retry = minBackoff
+			retries.Reset()
 		} else {
-			pause = min(pause, retry)
-			retry = min(retry*2, maxBackoff)
+			pause = min(pause, retries.NextBackOff())
 		}
 		wait.Sleep(ctx, pause)
 	}

@@ -5,7 +5,6 @@ import (
 	"context"
 	"crypto/rand"
 	"crypto/x509"
-	"encoding/pem"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -20,6 +19,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"causeway/identity/pki"
 	"causeway/internal/wait"
 )
 
@@ -57,19 +57,16 @@ func (s *certIssuer) currentFiles(p *pod) (volumeFiles, <-chan struct{}, error) 
 }
 
 func filesOf(r *workload.X509SVIDResponse) (_ volumeFiles, err error) {
-	encode := func(der []byte) (text []byte) {
+	encode := func(der []byte) []byte {
 		certs, failure := x509.ParseCertificates(der)
 		err = errors.Join(err, failure)
-		for _, c := range certs {
-			text = append(text, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: c.Raw})...)
-		}
-		return text
+		return pki.EncodeCerts(certs)
 	}
 	own := r.Svids[0]
 	domain, _, _ := strings.Cut(strings.TrimPrefix(own.SpiffeId, "spiffe://"), "/")
 	files := volumeFiles{
 		certFile: encode(own.X509Svid), bundleFile: encode(own.Bundle),
-		keyFile: pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: own.X509SvidKey}),
+		keyFile: pki.EncodePEM("PRIVATE KEY", own.X509SvidKey),
 	}
 	files[bundlesDir+"/"+domain+".pem"] = files[bundleFile]
 	all := slices.Clone(files[bundleFile])

@@ -68,7 +68,8 @@ func (s *certIssuer) startRenewing(p *pod) {
 }
 
 func (s *certIssuer) renew(p *pod) {
-	for retry := minBackoff; p.ctx.Err() == nil; {
+	pauses := wait.NewBackoff(minBackoff, maxBackoff)
+	for p.ctx.Err() == nil {
 		s.mu.Lock()
 		current := p.credential
 		failed := p.failure != nil
@@ -81,11 +82,10 @@ func (s *certIssuer) renew(p *pod) {
 		next, err := s.issue(p)
 		s.record(p, next, err)
 		if err == nil {
-			retry = minBackoff
+			pauses.Reset()
 			wait.Sleep(p.ctx, minInterval)
 		} else {
-			wait.Sleep(p.ctx, retry)
-			retry = min(retry*2, maxBackoff)
+			wait.Sleep(p.ctx, pauses.NextBackOff())
 		}
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"causeway/identity"
 	"causeway/identity/nodeapi"
 	"causeway/identity/pki"
+	"causeway/internal/iprange"
 	"causeway/kvstore"
 	"causeway/kvstore/etcd"
 	"causeway/observe/api"
@@ -306,7 +307,7 @@ func (c Claims) within(limit Claims) (kept Claims) {
 		}
 	}
 	for _, p := range c.PodCIDRs {
-		if covers(limit.PodCIDRs, p) {
+		if iprange.AnyContains(limit.PodCIDRs, p) {
 			kept.PodCIDRs = append(kept.PodCIDRs, p)
 		}
 	}

@@ -19,6 +19,7 @@ import (
 	"slices"
 	"time"
 
+	"causeway/internal/iprange"
 	"causeway/kvstore"
 )
 
@@ -61,7 +62,7 @@ func (c Claims) beyond(limit Claims) string {
 		}
 	}
 	for _, p := range c.PodCIDRs {
-		if !covers(limit.PodCIDRs, p) {
+		if !iprange.AnyContains(limit.PodCIDRs, p) {
 			return "pod CIDR " + p.String()
 		}
 	}
@@ -81,10 +82,6 @@ func (c Claims) overlap(other Claims) string {
 		}
 	}
 	return ""
-}
-
-func covers(prefixes []netip.Prefix, p netip.Prefix) bool {
-	return slices.ContainsFunc(prefixes, func(outer netip.Prefix) bool { return outer.Bits() <= p.Bits() && outer.Contains(p.Addr()) })
 }
 
 // Grant is the record of a node that has a credential. Nodes cannot write it.

@@ -91,8 +91,9 @@ const (
 
 // Obtain returns once the node has a credential. One from an earlier run will do.
 func (k *Renewer) Obtain(ctx context.Context) error {
-	for pause := firstPause; !k.Files.Exist(); pause = min(2*pause, longestPause/4) {
-		if k.Renew(ctx) != nil && !wait.Sleep(ctx, pause) {
+	pauses := wait.NewBackoff(firstPause, longestPause/4)
+	for !k.Files.Exist() {
+		if k.Renew(ctx) != nil && !wait.Sleep(ctx, pauses.NextBackOff()) {
 			return ctx.Err()
 		}
 	}
@@ -189,7 +190,8 @@ func (k *Renewer) store(r Response) error {
 // unusable, since that may have lost the user or have a new CA.
 func (k *Renewer) Run(ctx context.Context, store kvstore.Store) error {
 	var retryAt, lostSince time.Time
-	for pause, started := firstPause, false; ; {
+	pauses := wait.NewBackoff(2*firstPause, longestPause)
+	for started := false; ; {
 		status := store.Status()
 		if status.Connected || lostSince.IsZero() {
 			lostSince = time.Now()
@@ -197,11 +199,11 @@ func (k *Renewer) Run(ctx context.Context, store kvstore.Store) error {
 		lost := time.Since(lostSince) > longestPause/2
 		switch needed := !started || k.lastFailure() != nil || status.Denied || lost || k.due(); {
 		case !needed:
-			pause = firstPause
+			pauses.Reset()
 		case time.Now().After(retryAt):
 			started = true
 			_ = k.Renew(ctx) // lastFailure has the error
-			pause = min(2*pause, longestPause)
+			pause := pauses.NextBackOff()
 			retryAt = time.Now().Add(pause/2 + rand.N(pause/2))
 		}
 		k.mu.Lock()

@@ -52,12 +52,9 @@ func (s *Service) Register(server grpc.ServiceRegistrar) {
 	}}, s)
 }
 
+// method turns the errors of handle into the codes that [Client] turns back.
 func method[T any](path string, handle func(context.Context, T) (any, error)) grpc.MethodDesc {
-	call := func(ctx context.Context, message any) (any, error) {
-		var request T
-		if json.Unmarshal(message.(*wrapperspb.BytesValue).GetValue(), &request) != nil {
-			return nil, status.Error(codes.InvalidArgument, "the request is not valid JSON")
-		}
+	return nodeapi.JSONMethod(path, func(ctx context.Context, request T) (any, error) {
 		switch response, err := handle(ctx, request); {
 		case errors.Is(err, ErrRemoved):
 			return nil, status.Error(codes.NotFound, strings.TrimPrefix(err.Error(), ErrRemoved.Error()))
@@ -68,19 +65,9 @@ func method[T any](path string, handle func(context.Context, T) (any, error)) gr
 		case err != nil:
 			return nil, status.Error(codes.Unavailable, err.Error())
 		default:
-			return wrapperspb.Bytes(encode(response)), nil
+			return response, nil
 		}
-	}
-	return grpc.MethodDesc{
-		MethodName: path[strings.LastIndexByte(path, '/')+1:],
-		Handler: func(server any, ctx context.Context, decode func(any) error, intercept grpc.UnaryServerInterceptor) (any, error) {
-			in := new(wrapperspb.BytesValue)
-			if err := decode(in); err != nil {
-				return nil, err
-			}
-			return intercept(ctx, in, &grpc.UnaryServerInfo{Server: server, FullMethod: path}, call)
-		},
-	}
+	})
 }
 
 // Client calls the service.

@@ -15,6 +15,7 @@ import (
 	"causeway/identity"
 	"causeway/identity/pki"
 	"causeway/internal/codec"
+	"causeway/internal/iprange"
 	"causeway/kvstore"
 	"causeway/kvstore/etcd"
 	"causeway/lb"
@@ -261,7 +262,7 @@ func (j *judge) address(w etcd.Write) error {
 	switch {
 	case err != nil:
 		return err
-	case covers(j.PodCIDRs, netip.PrefixFrom(ip, ip.BitLen())):
+	case iprange.AnyContains(j.PodCIDRs, netip.PrefixFrom(ip, ip.BitLen())):
 		return j.signed(w)
 	case w.Delete: // The node's CIDR may have changed.
 		return j.vacant(w)
@@ -376,7 +377,7 @@ func (j *judge) clusterEntry(w etcd.Write) error {
 		return nil
 	}
 	for _, p := range last.PodCIDRs {
-		if last.ByAddress() && next.ByAddress() && !covers(next.PodCIDRs, p) {
+		if last.ByAddress() && next.ByAddress() && !iprange.AnyContains(next.PodCIDRs, p) {
 			return fmt.Errorf("pod CIDR %s cannot be removed", p)
 		}
 	}

@@ -4,11 +4,11 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
 	"causeway/identity"
+	"causeway/internal/phrase"
 )
 
 const (
@@ -49,9 +49,6 @@ func (s *Service) unconfirmed(ctx context.Context, revoked string) string {
 	if len(silent) == 0 {
 		return ""
 	}
-	names := strings.Join(silent[:min(len(silent), maxNamedNodes)], ", ")
-	if more := len(silent) - maxNamedNodes; more > 0 {
-		names += fmt.Sprintf(" and %d more", more)
-	}
+	names := phrase.Some(silent, maxNamedNodes)
 	return fmt.Sprintf("warning: no response from the agent of %s: %s", names, effect)
 }

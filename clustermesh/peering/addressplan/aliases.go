@@ -14,6 +14,7 @@ import (
 
 	"causeway/clustermesh/peering/records"
 	"causeway/identity"
+	"causeway/internal/iprange"
 	"causeway/internal/version"
 )
 
@@ -70,7 +71,7 @@ func (p *Plan) recognizeRoutes(peer records.Peer, now identity.ClusterInfo) {
 	}
 	cidrs := slices.Concat(now.Ranges(), now.DeclaredCIDRs)
 	for _, n := range p.Local {
-		if !isWithin(n.Range, cidrs) {
+		if !iprange.AnyContains(cidrs, n.Range) {
 			delete(isNode, n.Via)
 		}
 	}
@@ -83,13 +84,7 @@ func (p *Plan) recognizeRoutes(peer records.Peer, now identity.ClusterInfo) {
 			routes = append(routes, n.Range)
 		}
 	}
-	p.Local = slices.DeleteFunc(p.Local, func(n Network) bool { return n.Reached && isWithin(n.Range, routes) })
-}
-
-func isWithin(part netip.Prefix, cidrs []netip.Prefix) bool {
-	return slices.ContainsFunc(cidrs, func(cidr netip.Prefix) bool {
-		return cidr.Bits() <= part.Bits() && cidr.Contains(part.Addr())
-	})
+	p.Local = slices.DeleteFunc(p.Local, func(n Network) bool { return n.Reached && iprange.AnyContains(routes, n.Range) })
 }
 
 // obstacle returns why a part of a peer's CIDRs may contain addresses that this cluster uses

@@ -4,6 +4,7 @@ import (
 	"net/netip"
 
 	"causeway/identity"
+	"causeway/internal/iprange"
 )
 
 // DefaultPool is the default alias pool. Its IPv4 CIDR is reserved, so no server
@@ -18,5 +19,5 @@ var privateCIDRs = []netip.Prefix{
 
 // IsPublic reports whether servers on the internet may have addresses in a CIDR.
 func IsPublic(cidr netip.Prefix) bool {
-	return !isWithin(cidr, privateCIDRs)
+	return !iprange.AnyContains(privateCIDRs, cidr)
 }

@@ -147,7 +147,7 @@ func ParseSide(m *rpc.Side) (s Side, err error) {
 	if err != nil {
 		return s, fmt.Errorf("its CA: %w", err)
 	}
-	s.Authority, s.AuthorityPEM = pki.FingerprintOf(authority), records.CertPEM(authority.Raw)
+	s.Authority, s.AuthorityPEM = pki.FingerprintOf(authority), pki.EncodeCert(authority)
 	if len(m.GetPeers()) > records.MaxPeers || len(s.Requires) > identity.MaxCapabilities {
 		return s, errors.New("it lists too many peers or requirements")
 	}

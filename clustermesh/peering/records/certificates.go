@@ -3,7 +3,6 @@ package records
 import (
 	"crypto/tls"
 	"crypto/x509"
-	"encoding/pem"
 	"errors"
 	"fmt"
 	"slices"
@@ -64,7 +63,7 @@ func (p *Peer) Issued(cert, key []byte, cluster string, now time.Time) (pki.Pair
 	if err != nil {
 		return pki.Pair{}, err
 	}
-	pair := pki.Pair{Cert: CertPEM(leaf.Raw), Key: key}
+	pair := pki.Pair{Cert: pki.EncodeCert(leaf), Key: key}
 	_, err = pair.TLS()
 	return pair, err
 }
@@ -98,10 +97,6 @@ func CheckSigned(cert []byte, authority *x509.Certificate, cluster string, now t
 		return nil, fmt.Errorf("it is for %.80q, which is not a user of cluster %s", leaf.Subject.CommonName, cluster)
 	}
 	return leaf, nil
-}
-
-func CertPEM(der []byte) []byte {
-	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})
 }
 
 // VerifyStore checks the certificate of a peer's etcd on any path, in place of the

@@ -4,12 +4,13 @@ import (
 	"bytes"
 	"crypto"
 	"crypto/x509"
-	"encoding/pem"
 	"errors"
 	"fmt"
 
 	"github.com/spiffe/go-spiffe/v2/bundle/spiffebundle"
 	"github.com/spiffe/go-spiffe/v2/spiffeid"
+
+	"causeway/identity/pki"
 )
 
 // MaxDocumentBytes limits a bundle in PEM or in SPIFFE's format.
@@ -18,7 +19,7 @@ const MaxDocumentBytes = 256 << 10
 // PEM returns the bundle's roots.
 func (b Bundle) PEM() (text []byte) {
 	for _, root := range b.Roots {
-		text = append(text, encodePEM("CERTIFICATE", root.Raw)...)
+		text = append(text, pki.EncodeCert(root)...)
 	}
 	return text
 }
@@ -76,7 +77,7 @@ func ParseDocument(domain string, data []byte) (Bundle, error) {
 		return FromSPIFFE(parsed)
 	}
 	parsed := spiffebundle.New(td)
-	for block, rest := pem.Decode(data); block != nil; block, rest = pem.Decode(rest) {
+	for block := range pki.Blocks(data) {
 		root, err := x509.ParseCertificate(block.Bytes)
 		if err != nil {
 			return Bundle{}, fmt.Errorf("its PEM block %.32q is not a valid certificate", block.Type)

@@ -8,7 +8,6 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"crypto/x509/pkix"
-	"encoding/pem"
 	"errors"
 	"fmt"
 	"net/url"
@@ -17,6 +16,8 @@ import (
 
 	"github.com/spiffe/go-spiffe/v2/spiffeid"
 	"github.com/spiffe/go-spiffe/v2/svid/x509svid"
+
+	"causeway/identity/pki"
 )
 
 const (
@@ -49,10 +50,6 @@ type ca struct {
 
 // generateCA returns a self-signed CA.
 func generateCA(domain spiffeid.TrustDomain, now time.Time) (KeyPair, error) {
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		return KeyPair{}, err
-	}
 	template := &x509.Certificate{
 		// Some TLS libraries cannot tell roots with the same subject apart.
 		Subject:   pkix.Name{Organization: []string{"Causeway"}, CommonName: "Workload CA", SerialNumber: rand.Text()},
@@ -60,17 +57,8 @@ func generateCA(domain spiffeid.TrustDomain, now time.Time) (KeyPair, error) {
 		NotBefore: now.Add(-backdate), NotAfter: now.Add(caValidity),
 		IsCA: true, BasicConstraintsValid: true, MaxPathLenZero: true, KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageCRLSign,
 	}
-	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
-	if err != nil {
-		return KeyPair{}, err
-	}
-	keyDER, err := x509.MarshalPKCS8PrivateKey(key)
-	cert := encodePEM("CERTIFICATE", der)
-	return KeyPair{Chain: cert, Key: encodePEM("PRIVATE KEY", keyDER), Roots: cert}, err
-}
-
-func encodePEM(kind string, der []byte) string {
-	return string(pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}))
+	pair, err := pki.SelfSigned(template)
+	return KeyPair{Chain: string(pair.Cert), Key: string(pair.Key), Roots: string(pair.Cert)}, err
 }
 
 // parse accepts PKCS #1, PKCS #8 and SEC 1 keys. Errors name the faulty item.
@@ -125,7 +113,7 @@ func earlier(a, b time.Time) time.Time {
 }
 
 func parseCAs(text string) (certs []*x509.Certificate, err error) {
-	for block, rest := pem.Decode([]byte(text)); block != nil; block, rest = pem.Decode(rest) {
+	for block := range pki.Blocks([]byte(text)) {
 		cert, err := x509.ParseCertificate(block.Bytes)
 		if err != nil {
 			return nil, err

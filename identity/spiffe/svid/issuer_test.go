@@ -19,6 +19,7 @@ import (
 
 	"github.com/spiffe/go-spiffe/v2/svid/x509svid"
 
+	"causeway/identity/pki"
 	"causeway/kvstore"
 	"causeway/kvstore/fake"
 )
@@ -220,10 +221,10 @@ func newTestCA(parent *testCA, key crypto.Signer, changes ...func(*x509.Certific
 	return &testCA{must(x509.ParseCertificate(must(x509.CreateCertificate(rand.Reader, template, parent.cert, key.Public(), parent.key)))), key}
 }
 
-func (c *testCA) pem() string { return encodePEM("CERTIFICATE", c.cert.Raw) }
+func (c *testCA) pem() string { return string(pki.EncodeCert(c.cert)) }
 
 func (c *testCA) under(root *testCA) KeyPair {
-	return KeyPair{Chain: c.pem(), Key: encodePEM("PRIVATE KEY", must(x509.MarshalPKCS8PrivateKey(c.key))), Roots: root.pem()}
+	return KeyPair{Chain: c.pem(), Key: string(pki.EncodePEM("PRIVATE KEY", must(x509.MarshalPKCS8PrivateKey(c.key)))), Roots: root.pem()}
 }
 
 func TestExternalCAFormats(t *testing.T) {
@@ -234,9 +235,9 @@ func TestExternalCAFormats(t *testing.T) {
 	for name, pair := range map[string]KeyPair{
 		"PKCS #8":     newTestCA(root, ec).under(root),
 		"self-signed": root.under(root),
-		"PKCS #1":     {newTestCA(root, rsaKey).pem(), encodePEM("RSA PRIVATE KEY", x509.MarshalPKCS1PrivateKey(rsaKey)), root.pem()},
+		"PKCS #1":     {newTestCA(root, rsaKey).pem(), string(pki.EncodePEM("RSA PRIVATE KEY", x509.MarshalPKCS1PrivateKey(rsaKey))), root.pem()},
 		"SEC 1 and a chain": {
-			newTestCA(middle, ec).pem() + middle.pem() + root.pem(), encodePEM("EC PRIVATE KEY", must(x509.MarshalECPrivateKey(ec))), root.pem(),
+			newTestCA(middle, ec).pem() + middle.pem() + root.pem(), string(pki.EncodePEM("EC PRIVATE KEY", must(x509.MarshalECPrivateKey(ec)))), root.pem(),
 		},
 	} {
 		c := newCluster(t, &pair)

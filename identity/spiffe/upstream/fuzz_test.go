@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"causeway/identity/pki"
 )
 
 func FuzzSpec(f *testing.F) {
@@ -37,13 +39,13 @@ func FuzzResponse(f *testing.F) {
 		if err != nil {
 			return
 		}
-		r := Response{Chain: encodePEM("CERTIFICATE", own) + encodePEM("CERTIFICATE", root)}
+		r := Response{Chain: string(pki.EncodePEM("CERTIFICATE", own)) + string(pki.EncodePEM("CERTIFICATE", root))}
 		in, err := verify(r, "", workloadProfile, key, time.Now())
 		if err != nil {
 			return
 		}
 		pair, err := tls.X509KeyPair([]byte(in.Chain), []byte(in.Key))
-		if err != nil || pair.Leaf.CheckSignatureFrom(must(parseCerts(in.Roots))[0]) != nil {
+		if err != nil || pair.Leaf.CheckSignatureFrom(must(pki.ParseCerts([]byte(in.Roots)))[0]) != nil {
 			t.Errorf("accepted %s: %v", in.Chain, err)
 		}
 	})

@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"causeway/identity/pki"
 	"causeway/internal/dev/testenv/bubble"
 	"causeway/internal/wait"
 	"causeway/kvstore"
@@ -67,7 +68,7 @@ func (f *fakeCA) Sign(_ context.Context, r Request) (Response, error) {
 	block, _ := pem.Decode([]byte(r.CSR))
 	public := must(x509.ParseCertificateRequest(block.Bytes)).PublicKey
 	der, err := x509.CreateCertificate(rand.Reader, caTemplate(r.Lifetime, f.change), f.chain[0], public, f.key)
-	return Response{Chain: encodePEM("CERTIFICATE", der) + encodeCerts(f.chain)}, err
+	return Response{Chain: string(pki.EncodePEM("CERTIFICATE", der)) + string(pki.EncodeCerts(f.chain))}, err
 }
 
 var workloadProfile = Profile{CommonName: "test", TrustDomain: "east.mesh", Lifetime: defaultLifetime}
@@ -111,7 +112,7 @@ func TestVerifyRejectsUnusableIntermediates(t *testing.T) {
 			c.NotAfter = time.Now().Add(2 * time.Minute)
 		}},
 		"another root is pinned": {
-			profile: workloadProfile, pinned: encodeCerts(newFakeCA(nil, nil).chain), wantReason: "unknown authority",
+			profile: workloadProfile, pinned: string(pki.EncodeCerts(newFakeCA(nil, nil).chain)), wantReason: "unknown authority",
 		},
 		"pinned garbage": {profile: workloadProfile, pinned: "x", wantReason: "roots.crt has 0"},
 	} {
@@ -147,7 +148,7 @@ func TestUpstreamThatSeesOnlyTheCSRIssuesACA(t *testing.T) {
 			t.Fatalf("%+v: %v", p, err)
 		}
 		const usages = x509.KeyUsageDigitalSignature | x509.KeyUsageCertSign | x509.KeyUsageCRLSign
-		if own := must(parseCerts(in.Chain))[0]; own.MaxPathLen != p.PathLen || own.KeyUsage != usages {
+		if own := must(pki.ParseCerts([]byte(in.Chain)))[0]; own.MaxPathLen != p.PathLen || own.KeyUsage != usages {
 			t.Errorf("%+v: path length %d, key usages %b", p, own.MaxPathLen, own.KeyUsage)
 		}
 	}
@@ -158,10 +159,10 @@ func TestVerifyFindsTheRoot(t *testing.T) {
 	ca := newFakeCA(root, nil)
 	key := must(newKey())
 	request := Request{Profile: workloadProfile, CSR: must(newCSR(workloadProfile, key))}
-	certs := must(parseCerts(must(ca.Sign(t.Context(), request)).Chain))
-	own := encodeCerts(certs[:1])
-	middle := encodeCerts(certs[1:2])
-	top := encodeCerts(certs[2:])
+	certs := must(pki.ParseCerts([]byte(must(ca.Sign(t.Context(), request)).Chain)))
+	own := string(pki.EncodeCerts(certs[:1]))
+	middle := string(pki.EncodeCerts(certs[1:2]))
+	top := string(pki.EncodeCerts(certs[2:]))
 	for name, c := range map[string]struct{ chain, roots, pinned, wantChain, wantRoots string }{
 		"in the chain, with repeats": {own + middle + middle + top, "", "", own + middle, top},
 		"separate":                   {own + middle, top, "", own + middle, top},

@@ -2,7 +2,8 @@ package upstream
 
 import (
 	"cmp"
-	"encoding/pem"
+
+	"causeway/identity/pki"
 )
 
 // SecretCA returns the chain, key and roots, in PEM form, of a CA in a Secret's
@@ -15,8 +16,8 @@ func SecretCA(items map[string][]byte) (chain, key, roots string) {
 	// cert-chain.pem may or may not repeat the signing certificate.
 	seen := map[string]bool{}
 	for _, name := range []string{"ca-cert.pem", "cert-chain.pem"} {
-		for block, rest := pem.Decode(items[name]); block != nil; block, rest = pem.Decode(rest) {
-			if text := encodePEM(block.Type, block.Bytes); !seen[text] {
+		for block := range pki.Blocks(items[name]) {
+			if text := string(pki.EncodePEM(block.Type, block.Bytes)); !seen[text] {
 				chain += text
 				seen[text] = true
 			}

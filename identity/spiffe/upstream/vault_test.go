@@ -13,6 +13,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"causeway/identity/pki"
 )
 
 // fakeVault records requests, and rejects the one for a path by quoting it.
@@ -39,8 +41,8 @@ func newFakeVault(t *testing.T, rejected string) *fakeVault {
 			w.WriteHeader(http.StatusForbidden)
 			out = map[string]any{"errors": []string{"permission denied", request}}
 		} else if csr != "" {
-			certs := must(parseCerts(must(ca.Sign(r.Context(), Request{Profile: workloadProfile, CSR: csr})).Chain))
-			out["data"] = map[string]any{"certificate": encodeCerts(certs[:1]), "issuing_ca": encodeCerts(certs[1:])}
+			certs := must(pki.ParseCerts([]byte(must(ca.Sign(r.Context(), Request{Profile: workloadProfile, CSR: csr})).Chain)))
+			out["data"] = map[string]any{"certificate": string(pki.EncodeCerts(certs[:1])), "issuing_ca": string(pki.EncodeCerts(certs[1:]))}
 		}
 		_ = json.NewEncoder(w).Encode(out)
 	}))
@@ -53,10 +55,10 @@ func (v *fakeVault) obtain(t *testing.T, options string, trusted bool) ([]string
 	dir := t.TempDir()
 	files := map[string]string{
 		"token": "SECRET-token\n", "role-id": "SECRET-role", "secret-id": "SECRET-id", "jwt": "SECRET-jwt",
-		"ca.crt": encodeCerts(newFakeCA(nil, nil).chain),
+		"ca.crt": string(pki.EncodeCerts(newFakeCA(nil, nil).chain)),
 	}
 	if trusted {
-		files["ca.crt"] = encodePEM("CERTIFICATE", v.Certificate().Raw)
+		files["ca.crt"] = string(pki.EncodePEM("CERTIFICATE", v.Certificate().Raw))
 	}
 	for name, text := range files {
 		must(0, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
@@ -145,8 +147,8 @@ func TestParse(t *testing.T) {
 
 func TestSecretLayouts(t *testing.T) {
 	certs := newFakeCA(newFakeCA(nil, nil), nil).chain
-	own := encodeCerts(certs[:1])
-	root := encodeCerts(certs[1:])
+	own := string(pki.EncodeCerts(certs[:1]))
+	root := string(pki.EncodeCerts(certs[1:]))
 	for name, texts := range map[string]map[string]string{
 		"TLS":           {"tls.crt": own + root, "tls.key": "key", "ca.crt": root},
 		"Istio":         {"ca-cert.pem": own, "cert-chain.pem": own + root, "ca-key.pem": "key", "root-cert.pem": root},

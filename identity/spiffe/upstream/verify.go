@@ -9,12 +9,12 @@ import (
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"encoding/asn1"
-	"encoding/pem"
 	"errors"
 	"fmt"
 	"slices"
 	"time"
 
+	"causeway/identity/pki"
 	"causeway/internal/wait"
 )
 
@@ -56,7 +56,7 @@ func newCSR(p Profile, key *ecdsa.PrivateKey) (string, error) {
 		}),
 	}
 	der, err := x509.CreateCertificateRequest(rand.Reader, template, key)
-	return encodePEM("CERTIFICATE REQUEST", der), err
+	return string(pki.EncodePEM("CERTIFICATE REQUEST", der)), err
 }
 
 func issue(template, parent *x509.Certificate, key, parentKey *ecdsa.PrivateKey) (*x509.Certificate, error) {
@@ -71,8 +71,8 @@ func issue(template, parent *x509.Certificate, key, parentKey *ecdsa.PrivateKey)
 // not empty, replaces the response's roots. A shorter lifetime, another subject
 // and missing SANs are accepted.
 func verify(r Response, pinned string, p Profile, key *ecdsa.PrivateKey, now time.Time) (*Intermediate, error) {
-	certs, errChain := parseCerts(r.Chain)
-	roots, errRoots := parseCerts(cmp.Or(pinned, r.Roots))
+	certs, errChain := pki.ParseCerts([]byte(r.Chain))
+	roots, errRoots := pki.ParseCerts([]byte(cmp.Or(pinned, r.Roots)))
 	switch {
 	case errChain != nil || errRoots != nil:
 		return nil, cmp.Or(errChain, errRoots)
@@ -111,7 +111,7 @@ func verify(r Response, pinned string, p Profile, key *ecdsa.PrivateKey, now tim
 	}
 	keyDER, err := x509.MarshalPKCS8PrivateKey(key)
 	in := &Intermediate{
-		Chain: encodeCerts(chain), Key: encodePEM("PRIVATE KEY", keyDER), Roots: encodeCerts(roots),
+		Chain: string(pki.EncodeCerts(chain)), Key: string(pki.EncodePEM("PRIVATE KEY", keyDER)), Roots: string(pki.EncodeCerts(roots)),
 		Obtained: now, Expires: own.NotAfter,
 	}
 	for _, parent := range path[1:] {
@@ -205,25 +205,3 @@ func tryIssuing(
 }
 
 func timestamp(t time.Time) string { return t.UTC().Format(time.RFC3339) }
-
-func parseCerts(text string) (certs []*x509.Certificate, err error) {
-	for block, rest := pem.Decode([]byte(text)); block != nil; block, rest = pem.Decode(rest) {
-		cert, err := x509.ParseCertificate(block.Bytes)
-		if err != nil {
-			return nil, err
-		}
-		certs = append(certs, cert)
-	}
-	return certs, nil
-}
-
-func encodeCerts(certs []*x509.Certificate) (text string) {
-	for _, cert := range certs {
-		text += encodePEM("CERTIFICATE", cert.Raw)
-	}
-	return text
-}
-
-func encodePEM(kind string, der []byte) string {
-	return string(pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}))
-}

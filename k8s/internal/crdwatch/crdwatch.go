@@ -8,13 +8,15 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"math/rand/v2"
 	"time"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/util/wait"
 	"k8s.io/apimachinery/pkg/watch"
 	"k8s.io/client-go/rest"
+
+	"causeway/internal/wait"
 )
 
 const (
@@ -43,7 +45,7 @@ func Retry[T any](ctx context.Context, client rest.Interface, name string, try f
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		Follow(ctx, client, name, func(*metav1.ObjectMeta) { signal(changed) }, func() { signal(interrupted) })
+		Follow(ctx, client, name, func(*metav1.ObjectMeta) { wait.Notify(changed) }, func() { wait.Notify(interrupted) })
 	}()
 	defer func() { cancel(); <-done }()
 
@@ -99,7 +101,7 @@ func Follow(
 		select {
 		case <-ctx.Done():
 			return
-		case <-time.After(wait.Jitter(delay, 1)):
+		case <-time.After(delay + rand.N(delay)):
 		}
 		delay = min(2*delay, maxRetry)
 	}
@@ -128,12 +130,5 @@ func watchOnce(ctx context.Context, client rest.Interface, name string, seen fun
 		case watch.Error:
 			return errors.New("the API server closed the watch")
 		}
-	}
-}
-
-func signal(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
 	}
 }

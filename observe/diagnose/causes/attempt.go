@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"causeway/internal/phrase"
 	"causeway/lb/outcome"
 	"causeway/observe/flow"
 	"causeway/observe/flow/flowjoin"
@@ -153,7 +154,7 @@ func list(names []string) string {
 	names = slices.Compact(slices.Sorted(slices.Values(names)))
 	switch n := len(names); {
 	case n > most:
-		return fmt.Sprintf("%s and %d more", strings.Join(names[:most], ", "), n-most)
+		return phrase.Some(names, most)
 	case n > 1:
 		return strings.Join(names[:n-1], ", ") + " and " + names[n-1]
 	}

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"causeway/internal/phrase"
 	"causeway/policy"
 )
 
@@ -56,10 +57,7 @@ func (f findings) lines(prefix string) (lines []string) {
 		lines = append(lines, fmt.Sprintf("%s%s -> %s on %s: %s", prefix, key.from, key.to, listOf(ports), key.text))
 	}
 	slices.Sort(lines)
-	if more := len(lines) - maxFindings; more > 0 {
-		return append(lines[:maxFindings], fmt.Sprintf("%s%d more pairs of peers", prefix, more))
-	}
-	return lines
+	return phrase.Shorten(lines, maxFindings, prefix+"%d more pairs of peers")
 }
 
 func (r *report) warnings() []string {

@@ -21,8 +21,7 @@ import (
 
 const (
 	service = "causeway.inspection.v1.Keys"
-	method  = "Get"
-	path    = "/" + service + "/" + method
+	path    = "/" + service + "/Get"
 )
 
 // Provider returns the keys of an authenticated node.
@@ -32,38 +31,21 @@ type Provider interface {
 
 // Register adds the service to a nodeapi.Server.
 func Register(server grpc.ServiceRegistrar, provider Provider) {
+	get := nodeapi.JSONMethod(path, func(ctx context.Context, request inspection.Request) (inspection.Response, error) {
+		node := nodeapi.Node(ctx)
+		if node == "" {
+			return inspection.Response{}, status.Error(codes.Unauthenticated, "the caller is not a node")
+		}
+
+		response, err := provider.Keys(ctx, node, request)
+		if err != nil {
+			return inspection.Response{}, status.Error(codes.Unavailable, err.Error())
+		}
+		return response, nil
+	})
 	server.RegisterService(&grpc.ServiceDesc{
-		ServiceName: service, HandlerType: (*Provider)(nil), Methods: []grpc.MethodDesc{{MethodName: method, Handler: handle}},
+		ServiceName: service, HandlerType: (*Provider)(nil), Methods: []grpc.MethodDesc{get},
 	}, provider)
-}
-
-func handle(provider any, ctx context.Context, decode func(any) error, intercept grpc.UnaryServerInterceptor) (any, error) {
-	in := new(wrapperspb.BytesValue)
-	if err := decode(in); err != nil {
-		return nil, err
-	}
-	call := func(ctx context.Context, _ any) (any, error) { return get(ctx, provider.(Provider), in.Value) }
-	if intercept == nil {
-		return call(ctx, in)
-	}
-	return intercept(ctx, in, &grpc.UnaryServerInfo{Server: provider, FullMethod: path}, call)
-}
-
-func get(ctx context.Context, provider Provider, text []byte) (*wrapperspb.BytesValue, error) {
-	node := nodeapi.Node(ctx)
-	if node == "" {
-		return nil, status.Error(codes.Unauthenticated, "the caller is not a node")
-	}
-	var request inspection.Request
-	if err := json.Unmarshal(text, &request); err != nil {
-		return nil, status.Error(codes.InvalidArgument, "the request is not valid JSON")
-	}
-	response, err := provider.Keys(ctx, node, request)
-	if err != nil {
-		return nil, status.Error(codes.Unavailable, err.Error())
-	}
-	text, err = json.Marshal(response)
-	return wrapperspb.Bytes(text), err
 }
 
 // Client is an inspection.Source that calls the controller.

@@ -1,13 +1,13 @@
 package restricted
 
 import (
-	"fmt"
 	"maps"
 	"net/netip"
 	"slices"
 	"strings"
 
 	"causeway/clustermesh/table"
+	"causeway/internal/phrase"
 	"causeway/lb"
 	"causeway/lb/routing"
 )
@@ -59,11 +59,7 @@ func (k *Watcher) Withheld() (problems []string) {
 		}
 	}
 	slices.Sort(problems)
-	if len(problems) > maxNamed {
-		problems = append(problems[:maxNamed],
-			fmt.Sprintf("the backends of %d more service ports are not used", len(problems)-maxNamed))
-	}
-	return problems
+	return phrase.Shorten(problems, maxNamed, "the backends of %d more service ports are not used")
 }
 
 func servicesOf(frontends []lb.Frontend) map[lb.Name]struct{} {

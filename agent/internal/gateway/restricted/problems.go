@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 
+	"causeway/internal/phrase"
 	"causeway/lb"
 	"causeway/lb/routing"
 )
@@ -54,10 +54,7 @@ func (k *Watcher) Closed() (problems []string) {
 		problems = append(problems, fmt.Sprintf("service %s port %s is closed, because %s", port.Service, port.Port, cause))
 	}
 	slices.Sort(problems)
-	if len(problems) > maxNamed {
-		problems = append(problems[:maxNamed], fmt.Sprintf("%d more service ports are closed", len(problems)-maxNamed))
-	}
-	return problems
+	return phrase.Shorten(problems, maxNamed, "%d more service ports are closed")
 }
 
 // Bypasses describes the ways past access controls that this node knows of and
@@ -106,8 +103,5 @@ func (k *Watcher) unexposedServices() (names []string) {
 // some lists the first few of the distinct names.
 func some(names []string) string {
 	names = slices.Compact(slices.Sorted(slices.Values(names)))
-	if more := len(names) - maxNamed; more > 0 {
-		return fmt.Sprintf("%s and %d more", strings.Join(names[:maxNamed], ", "), more)
-	}
-	return strings.Join(names, ", ")
+	return phrase.Some(names, maxNamed)
 }

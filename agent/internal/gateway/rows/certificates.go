@@ -2,9 +2,9 @@ package rows
 
 import (
 	"crypto/x509"
-	"encoding/pem"
 	"sync"
 
+	"causeway/identity/pki"
 	"causeway/internal/wait"
 	"causeway/lb/routing"
 )
@@ -58,7 +58,7 @@ func (c *Certificates) Leaf(id routing.ID) *x509.Certificate {
 	if pair == nil {
 		return nil
 	}
-	for block, rest := pem.Decode([]byte(pair.Chain)); block != nil; block, rest = pem.Decode(rest) {
+	for block := range pki.Blocks([]byte(pair.Chain)) {
 		if block.Type == "CERTIFICATE" {
 			leaf, _ := x509.ParseCertificate(block.Bytes) // nil on an error
 			return leaf

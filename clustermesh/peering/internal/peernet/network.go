@@ -76,7 +76,8 @@ func (n *Network) enterAsGuest(
 	defer cancel()
 	var last error
 	began := time.Now()
-	for delay := 100 * time.Millisecond; ; delay = min(2*delay, 500*time.Millisecond) {
+	pauses := wait.NewBackoff(100*time.Millisecond, 500*time.Millisecond)
+	for {
 		limit := timeout
 		if errors.Is(last, syscall.EHOSTUNREACH) {
 			limit -= time.Since(began)
@@ -93,7 +94,7 @@ func (n *Network) enterAsGuest(
 		}
 		_, unresolved := errors.AsType[*net.DNSError](err)
 		hopeless := unresolved || errors.Is(err, syscall.ENETUNREACH) || errors.Is(err, transit.ErrProxyDenied)
-		if silent || hopeless || !wait.Sleep(ctx, delay) {
+		if silent || hopeless || !wait.Sleep(ctx, pauses.NextBackOff()) {
 			return nil, last
 		}
 	}

@@ -2,12 +2,11 @@ package cli
 
 import (
 	"fmt"
-	"regexp"
-	"strings"
-
-	"causeway/cmd/clustermesh/internal/render"
 
 	"github.com/spf13/cobra"
+
+	"causeway/cmd/clustermesh/internal/render"
+	"causeway/internal/shell"
 )
 
 // PrintNext suggests follow-up commands. It writes to stderr, to keep them out of
@@ -21,21 +20,10 @@ func (con *Console) PrintNext(f render.Format, lines ...string) {
 	}
 }
 
-// shellSafe matches a word that needs no shell quoting.
-var shellSafe = regexp.MustCompile(`^[A-Za-z0-9_@%+=:,./-]+$`)
-
-// ShellWord quotes a word for a suggested command, if a shell requires that.
-func ShellWord(word string) string {
-	if shellSafe.MatchString(word) {
-		return word
-	}
-	return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
-}
-
 // ContextArg returns a context's name for a suggested command, or a placeholder
 // if the name is empty or needs quoting.
 func ContextArg(context string) string {
-	if shellSafe.MatchString(context) {
+	if shell.Quote(context) == context {
 		return context
 	}
 	return "THIS"
@@ -45,11 +33,11 @@ func ContextArg(context string) string {
 // agent as cmd, each after a space.
 func (e *Env) AgentFlags(cmd *cobra.Command) (flags string) {
 	if e.Context != "" {
-		flags = " --context " + ShellWord(e.Context)
+		flags = " --context " + shell.Quote(e.Context)
 	}
 	for _, name := range []string{"kubeconfig", "node", "dir", "socket"} {
 		if value, _ := cmd.Flags().GetString(name); value != "" {
-			flags += " --" + name + " " + ShellWord(value)
+			flags += " --" + name + " " + shell.Quote(value)
 		}
 	}
 	return render.Printable(flags)

@@ -94,7 +94,8 @@ func (p *agentProcess) run(ctx context.Context) error {
 		return err
 	}
 
-	for pause := firstAgentRetry; ; pause = min(2*pause, longestAgentRetry) {
+	pauses := wait.NewBackoff(firstAgentRetry, longestAgentRetry)
+	for {
 		cfg, err := p.loadConfig(ctx, log)
 		if err == nil {
 			cfg.Joined = joined
@@ -107,7 +108,7 @@ func (p *agentProcess) run(ctx context.Context) error {
 			return err
 		}
 		log.Error("the agent has failed; will retry, and meanwhile start the pods that do not need it", "error", err)
-		standing, cancel := context.WithTimeout(ctx, pause)
+		standing, cancel := context.WithTimeout(ctx, pauses.NextBackOff())
 		failed := agent.StandIn(standing, cfg, err, log)
 		cancel()
 		if failed != nil {

@@ -8,6 +8,7 @@ import (
 
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/render"
+	"causeway/internal/wait"
 	"causeway/observe/api"
 
 	"github.com/spf13/cobra"
@@ -61,14 +62,13 @@ func appliedLocally(s api.PolicyStatus) bool {
 func awaitPolicies(
 	ctx context.Context, c *api.Client, until time.Time, done func(api.PolicyStatus) bool,
 ) (api.PolicyStatus, error) {
-	for pause := 5 * time.Millisecond; ; pause = min(2*pause, time.Second) {
+	pauses := wait.NewBackoff(5*time.Millisecond, time.Second)
+	for {
 		s, err := c.PolicyStatus(ctx)
 		if (err == nil && done(s)) || time.Now().After(until) {
 			return s, err
 		}
-		select {
-		case <-time.After(pause):
-		case <-ctx.Done():
+		if !wait.Sleep(ctx, pauses.NextBackOff()) {
 			return s, ctx.Err()
 		}
 	}

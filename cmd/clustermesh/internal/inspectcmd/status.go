@@ -13,6 +13,7 @@ import (
 	"causeway/cmd/clustermesh/internal/render"
 	"causeway/cmd/clustermesh/internal/servicecmd"
 	"causeway/internal/cilium"
+	"causeway/internal/phrase"
 	"causeway/observe/api"
 
 	"github.com/spf13/cobra"
@@ -243,10 +244,7 @@ func rejectionTable(p *render.Printer, rejections []api.Refusal) *render.Table {
 
 // behindText describes nodes that run an outdated version.
 func behindText(b api.Behind) string {
-	names := strings.Join(b.Nodes, ", ")
-	if more := b.Count - len(b.Nodes); more > 0 {
-		names += fmt.Sprintf(" and %d more", more)
-	}
+	names := phrase.SomeOf(b.Nodes, b.Count)
 	return render.Printable(fmt.Sprintf("behind %s: %s of %s on %s (%s)",
 		b.Newest, render.Plural(b.Count, "node"), b.Cluster, b.Version, names))
 }

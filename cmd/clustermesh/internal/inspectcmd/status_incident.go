@@ -5,12 +5,12 @@ import (
 	"slices"
 	"strings"
 
-	"causeway/cmd/clustermesh/internal/cli"
+	"github.com/spf13/cobra"
+
 	"causeway/cmd/clustermesh/internal/render"
+	"causeway/internal/shell"
 	"causeway/observe/api"
 	"causeway/observe/overview/incident"
-
-	"github.com/spf13/cobra"
 )
 
 // shownServices is the number of Services that a summary lists.
@@ -172,11 +172,11 @@ func serviceLine(p *render.Printer, e api.Event) string {
 // agentFlags returns the flags with which another command reaches the same agent.
 func agentFlags(kubeContext string, cmd *cobra.Command) (flags []string) {
 	if kubeContext != "" {
-		flags = append(flags, "--context", cli.ShellWord(kubeContext))
+		flags = append(flags, "--context", shell.Quote(kubeContext))
 	}
 	for _, name := range []string{"kubeconfig", "node", "socket", "dir"} {
 		if flag := cmd.Flags().Lookup(name); flag != nil && flag.Changed {
-			flags = append(flags, "--"+name, cli.ShellWord(flag.Value.String()))
+			flags = append(flags, "--"+name, shell.Quote(flag.Value.String()))
 		}
 	}
 	return flags

@@ -2,9 +2,9 @@ package inspectcmd
 
 import (
 	"fmt"
-	"strings"
 
 	"causeway/cmd/clustermesh/internal/render"
+	"causeway/internal/phrase"
 	"causeway/observe/api"
 )
 
@@ -22,11 +22,7 @@ func routingLines(r *api.Routing) []string {
 		}
 	}
 	for _, reason := range reasons {
-		all := nodes[reason]
-		names := strings.Join(all[:min(len(all), most)], ", ")
-		if len(all) > most {
-			names += fmt.Sprintf(" and %d more", len(all)-most)
-		}
+		names := phrase.Some(nodes[reason], most)
 		lines = append(lines, render.Printable("tunnel to "+names+": "+reason))
 	}
 	return lines

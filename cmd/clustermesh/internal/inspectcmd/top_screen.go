@@ -12,6 +12,7 @@ import (
 
 	"causeway/cmd/clustermesh/internal/render"
 	"causeway/cmd/clustermesh/internal/servicecmd"
+	"causeway/internal/phrase"
 	"causeway/observe/api"
 	"causeway/observe/overview"
 )
@@ -139,7 +140,7 @@ func drawAliases(p *render.Printer, mesh *overview.Mesh, width, height int) {
 		}
 	}
 	if room := max(2, height/8); height > 0 && len(lines) > room {
-		lines = append(lines[:room-1], fmt.Sprintf("and %d more lines of alias CIDRs: see clustermesh peers", len(lines)-room+1))
+		lines = phrase.Shorten(lines, room-1, "and %d more lines of alias CIDRs: see clustermesh peers")
 	}
 	for _, line := range lines {
 		// Never truncate a CIDR, because it would read as a different one.

@@ -8,6 +8,7 @@ import (
 
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/render"
+	"causeway/internal/phrase"
 	"causeway/observe/api"
 
 	"github.com/spf13/cobra"
@@ -129,13 +130,10 @@ func listenerPort(l api.GatewayListener) string {
 
 func routeNames(routes []api.ObjectRef) string {
 	var names []string
-	for _, r := range routes[:min(len(routes), shownRoutes)] {
+	for _, r := range routes {
 		names = append(names, r.Namespace+"/"+r.Name)
 	}
-	if more := len(routes) - len(names); more > 0 {
-		names = append(names, fmt.Sprintf("+%d more", more))
-	}
-	return strings.Join(names, ",")
+	return strings.Join(phrase.Shorten(names, shownRoutes, "+%d more"), ",")
 }
 
 // gatewayFile holds the values of -f and -n.

@@ -6,12 +6,12 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"unicode"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
 	"causeway/cmd/clustermesh/internal/render"
+	"causeway/internal/shell"
 	"causeway/k8s/migrate"
 	"causeway/k8s/precheck"
 )
@@ -114,7 +114,7 @@ func (a migrationAdvisor) installCommand(r *migrate.Report, values string) strin
 		return a.again() + " --output-dir causeway"
 	}
 	return "helm install causeway deploy/helm/causeway --namespace causeway-system --create-namespace --values " +
-		shellWord(filepath.Join(a.options.dir, r.Name, values)) + " --set image=IMAGE"
+		shell.Quote(filepath.Join(a.options.dir, r.Name, values)) + " --set image=IMAGE"
 }
 
 // again returns the command line of this check.
@@ -143,18 +143,8 @@ func (a migrationAdvisor) flags(except ...string) (text string) {
 		}
 
 		for _, value := range values {
-			text += " " + name + " " + shellWord(value)
+			text += " " + name + " " + shell.Quote(value)
 		}
 	})
 	return text
-}
-
-func shellWord(text string) string {
-	isSpecial := func(r rune) bool {
-		return !unicode.IsLetter(r) && !unicode.IsDigit(r) && !strings.ContainsRune("_@%+=:,./-", r)
-	}
-	if text != "" && !strings.ContainsFunc(text, isSpecial) {
-		return text
-	}
-	return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
 }

@@ -9,6 +9,7 @@ import (
 
 	"causeway/cmd/clustermesh/internal/render"
 	"causeway/internal/cilium"
+	"causeway/internal/phrase"
 	"causeway/lb"
 	"causeway/observe/api"
 )
@@ -109,11 +110,7 @@ func backendDifference(s api.HandoverService) string {
 }
 
 func examples(all []string) string {
-	const most = 3
-	if len(all) > most {
-		return fmt.Sprintf("%s and %d more", strings.Join(all[:most], ", "), len(all)-most)
-	}
-	return strings.Join(all, ", ")
+	return phrase.Some(all, 3)
 }
 
 // connectionLines lists some of the first n connections, each after a newline.

@@ -10,6 +10,7 @@ import (
 
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/render"
+	"causeway/internal/phrase"
 	"causeway/k8s/manifest"
 	"causeway/lb"
 	"causeway/observe/api"
@@ -221,13 +222,10 @@ func backendCounts(backends []api.Backend, port lb.PortKey) string {
 func avoidedNodes(nodes []string) string {
 	const shown = 2
 	nodes = slices.Compact(slices.Sorted(slices.Values(nodes)))
-	switch {
-	case len(nodes) == 0:
+	if len(nodes) == 0 {
 		return ""
-	case len(nodes) > shown:
-		return fmt.Sprintf(" (not on %s and %d more)", strings.Join(nodes[:shown], ", "), len(nodes)-shown)
 	}
-	return " (not on " + strings.Join(nodes, ", ") + ")"
+	return " (not on " + phrase.Some(nodes, shown) + ")"
 }
 
 // worstStatus returns the frontend's status, or that of the first of its backends

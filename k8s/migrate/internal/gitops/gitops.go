@@ -23,11 +23,11 @@ import (
 	"io"
 	"reflect"
 	"slices"
-	"strings"
 
 	"helm.sh/helm/v3/pkg/strvals"
 
 	"causeway/internal/cilium"
+	"causeway/internal/shell"
 	"causeway/k8s/migrate/internal/placeholder"
 	"causeway/k8s/precheck"
 )
@@ -263,9 +263,5 @@ func helmTemplate(chart string) string {
 
 // quote returns an argument for a shell.
 func quote(arg string) string {
-	arg = cmp.Or(placeholder.Reveal(arg), ".")
-	if strings.ContainsAny(arg, " \t\n'\"\\$&|;<>()*?[]{}#~`!") {
-		return "'" + strings.ReplaceAll(arg, "'", `'\''`) + "'"
-	}
-	return arg
+	return shell.Quote(cmp.Or(placeholder.Reveal(arg), "."))
 }

@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"causeway/internal/wait"
 )
 
 // bindTimeout is how long Bind waits for the agent. One that has just started
@@ -72,10 +74,7 @@ func (a *Agent) enqueue(r request) {
 	defer a.mu.Unlock()
 	closed := func(r request) bool { return r.socket.Control(func(uintptr) {}) != nil }
 	a.pending = append(slices.DeleteFunc(a.pending, closed), r)
-	select {
-	case a.queued <- struct{}{}:
-	default:
-	}
+	wait.Notify(a.queued)
 }
 
 func (a *Agent) takePending() (requests []request) {
