@@ -28,6 +28,7 @@ func (f *Follower) put(txn statedb.WriteTxn, key string, value []byte) {
 		f.ignore(txn, key)
 		return
 	}
+
 	f.imports.ignored.remove(key)
 	f.waiting.remove(key)
 	if f.scope.isOwn(key, value) {
@@ -37,6 +38,7 @@ func (f *Follower) put(txn statedb.WriteTxn, key string, value []byte) {
 		}
 		return
 	}
+
 	delete(f.own.keys, key)
 	err := f.accept(txn, key, value)
 	switch {
@@ -66,6 +68,7 @@ func (f *Follower) accept(txn statedb.WriteTxn, key string, value []byte) error 
 	case "heartbeat":
 		return f.acceptHeartbeat(key, value)
 	case "nodes", "identities", "addresses", "claims", "services", "slices":
+		// These are checked against the cluster entry, so they wait for it.
 		if f.scope.info == nil {
 			return fmt.Errorf("%w: the cluster entry of %s, key %s",
 				errMissingDependency, f.Cluster, identity.ClusterKey)
@@ -99,9 +102,11 @@ func (f *Follower) acceptMarker(txn statedb.WriteTxn, key string, value []byte) 
 	if !ok {
 		return nil
 	}
+
 	if !f.restoring {
 		f.markers[node] = time.Now()
 	}
+
 	if node == identity.ServicesMark {
 		if !f.scope.local {
 			f.versions.exportTerm = markerTerm(value)
@@ -134,6 +139,7 @@ func (f *Follower) acceptCluster(txn statedb.WriteTxn, key string, value []byte)
 	if err := f.scope.checkNoForeignNodes(txn, info); err != nil {
 		return err
 	}
+
 	usable := info
 	pending := error(nil)
 	before := f.scope.addressing()
@@ -141,18 +147,22 @@ func (f *Follower) acceptCluster(txn statedb.WriteTxn, key string, value []byte)
 	if !f.scope.local && info.ByAddress() {
 		usable, pending = aliasedPart(info, now)
 	}
+
 	now, err = f.Claims.claim(usable)
 	f.mu.Lock()
 	f.announced = &info
 	f.overlaps = errors.Is(err, errOverlap) || pending != nil
 	f.mu.Unlock()
+
 	if err != nil {
 		return err
 	}
+
 	f.scope.entry = slices.Clone(value)
 	if pending != nil && reflect.DeepEqual(f.scope.info, &usable) && now.equal(before) {
 		return pending // still waiting, with nothing new for other entries
 	}
+
 	f.scope.set(&usable, now)
 	f.save(key, value)
 	f.changed = true
@@ -173,11 +183,13 @@ func (f *Follower) acceptNode(txn statedb.WriteTxn, key string, value []byte) er
 	if node, err = f.scope.translateNode(node); err != nil {
 		return err
 	}
+
 	node.AddressAliased = f.scope.fullyAliased()
 	node.Uninstalled = node.Uninstalled && f.Cluster != f.Claims.Self().Name
 	if node, err = f.scope.locateNode(txn, node); err != nil {
 		return err
 	}
+
 	if other, prefix, ok := f.Claims.Foreign(f.Cluster, node.Address); ok {
 		return fmt.Errorf(
 			"node entry %s: address %s is in CIDR %s of cluster %s: node addresses must be unique in the mesh",
@@ -186,22 +198,28 @@ func (f *Follower) acceptNode(txn statedb.WriteTxn, key string, value []byte) er
 	if !f.scope.allowsOtherAddress(node.OtherAddress) {
 		node.OtherAddress = netip.Addr{}
 	}
+
 	f.scope.setRanges(&node)
 	f.loss.makeRoom(txn, node)
 	if err := f.scope.channel(txn).CheckNode(node); err != nil {
 		return err
 	}
 	delete(f.loss.missing, node.Name)
+
+	// Entries arrive by both etcd and gossip, so an older one may come last.
 	old, _, had := f.Tables.Nodes.Get(txn, f.Tables.Nodes.ByKey(f.Tables.Nodes.Key(node)))
 	if had && old.Object.Newer(node.Version) {
 		return nil
 	}
+
 	if had && old.Object.FormerAddress == node.RealAddress {
 		node.FormerAddress = node.RealAddress
 	}
+
 	if _, err := table.Put(txn, f.Tables.Nodes, node, table.Equal); err != nil {
 		return err
 	}
+
 	f.changed = true
 	f.save(key, value)
 	return table.PutNodeAddresses(txn, f.Tables, node)
@@ -220,14 +238,17 @@ func (f *Follower) acceptIdentity(txn statedb.WriteTxn, key string, value []byte
 	if !strings.HasPrefix(key, identity.IDsPrefix(f.Cluster)) {
 		return nil // labels and references are only for the allocator
 	}
+
 	id, err := identity.DecodeIdentity(key, value)
 	if err != nil {
 		return err
 	}
+
 	id.Number = f.scope.localIdentity(id.Number)
 	if err := f.scope.channel(txn).CheckIdentity(id); err != nil {
 		return err
 	}
+
 	f.save(key, value)
 	_, err = table.Put(txn, f.Tables.Identities, id, table.Equal)
 	return err
@@ -238,23 +259,29 @@ func (f *Follower) acceptAddress(txn statedb.WriteTxn, key string, value []byte)
 	if err != nil {
 		return err
 	}
+
 	if f.scope.info.ByAddress() {
 		return fmt.Errorf("address entry %s: cluster %s is routed by address, so its nodes must publish claims",
 			address.Prefix.Addr(), f.Cluster)
 	}
+
 	real := address.Prefix.Addr()
 	if err := f.scope.admitAddress(txn, &address); err != nil {
 		return err
 	}
 	rowKey := f.Tables.Addresses.Key(address)
 	old, _, had := f.Tables.Addresses.Get(txn, f.Tables.Addresses.ByKey(rowKey))
+
+	// Only versions from the same node can be compared.
 	if had && old.Object.Newer(address.Version) && old.Object.Node == address.Node {
 		return nil
 	}
+
 	f.save(key, value)
 	if len(f.scope.dual) > 0 {
 		return f.scope.putPod(txn, address, real)
 	}
+
 	if !had || !table.Equal(old.Object, address) {
 		err = table.Write(txn, f.Tables.Addresses, rowKey, address)
 	}
@@ -267,8 +294,10 @@ func (f *Follower) acceptClaim(txn statedb.WriteTxn, key string, value []byte) e
 		return err
 	}
 	if !f.scope.info.ByAddress() {
-		return fmt.Errorf("address claim %s: cluster %s is not routed by address", claim.Prefix.Addr(), f.Cluster)
+		return fmt.Errorf("address claim %s: cluster %s is not routed by address",
+			claim.Prefix.Addr(), f.Cluster)
 	}
+
 	real := claim.Prefix.Addr()
 	if err := f.scope.awaitRange(real); err != nil {
 		return err
@@ -291,6 +320,7 @@ func (f *Follower) acceptService(txn statedb.WriteTxn, key string, value []byte)
 	if err != nil {
 		return err
 	}
+
 	service.ClusterID = f.scope.localOwner(service.ClusterID)
 	channel := lb.Channel{Channel: f.scope.channel(txn)}
 	if err := channel.CheckService(service); err != nil {
@@ -307,6 +337,7 @@ func (f *Follower) acceptService(txn statedb.WriteTxn, key string, value []byte)
 	if err := f.scope.translateService(&service); err != nil {
 		return err
 	}
+
 	f.save(key, value)
 	_, err = table.Put(txn, f.Tables.Services, service, table.Equal)
 	return err
@@ -316,20 +347,24 @@ func (f *Follower) acceptSlice(txn statedb.WriteTxn, key string, value []byte) e
 	if f.scope.isExported(key) {
 		return f.acceptVersion(key, value)
 	}
+
 	slice, err := lb.DecodeSliceInto(key, value, f.backends[:])
 	if err != nil {
 		return err
 	}
+
 	var owner identity.Node
 	if !slice.OfCluster() {
 		if owner, err = f.scope.owner(txn, slice.Node); err != nil {
 			return err
 		}
 	}
+
 	unroutable := f.scope.withoutUnroutable(txn, &slice)
 	if err := f.scope.translateSlice(&slice); err != nil {
 		return err
 	}
+
 	channel := lb.Channel{Channel: f.scope.channel(txn)}
 	if err := channel.CheckSlice(slice, owner); err != nil {
 		return err
@@ -337,13 +372,17 @@ func (f *Follower) acceptSlice(txn statedb.WriteTxn, key string, value []byte) e
 	if !f.versions.advance(key, identity.Version{Incarnation: slice.Incarnation, Sequence: slice.Sequence}) {
 		return nil
 	}
+
 	if f.scope.local && slice.OnlyForPeers() {
 		slice.Backends = nil
 	}
+
+	// The usable backends apply at once. The error is for the others.
 	early := cmp.Or(f.scope.withoutUnknown(txn, &slice), unroutable)
 	if err := table.PutSlice(txn, f.Tables, slice); err != nil {
 		return err
 	}
+
 	f.save(key, value)
 	if early != nil {
 		f.accepted.add(key) // partially

@@ -74,6 +74,7 @@ func (e *Exporter) act(ctx context.Context) error {
 	}
 	defer x.close()
 	x.acting = true
+
 	e.mu.Lock()
 	e.gossipTerm = term
 	// Peers may lack any change since the leader's end, so all slices are sent.
@@ -93,6 +94,7 @@ func (e *Exporter) act(ctx context.Context) error {
 	if e.Meanwhile != nil {
 		besides.Go(func() { e.Meanwhile(ctx) })
 	}
+
 	tick := time.NewTicker(actingInterval)
 	defer tick.Stop()
 	for ctx.Err() == nil && e.shouldAct() && e.latestGossipTerm() == term {

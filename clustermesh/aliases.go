@@ -47,7 +47,8 @@ func (sc *clusterScope) translateNode(n identity.Node) (identity.Node, error) {
 	n.ClusterID = sc.localID(n.ClusterID)
 	n.IDAlias = sc.cfg.IDAlias
 	real := identity.Channel{
-		Cluster: sc.cfg.Cluster, ID: sc.cfg.ID, PodCIDRs: sc.info.PodCIDRs, ByAddress: sc.info.ByAddress(),
+		Cluster: sc.cfg.Cluster, ID: sc.cfg.ID, PodCIDRs: sc.info.PodCIDRs,
+		ByAddress: sc.info.ByAddress(),
 	}
 	if err := real.CheckNode(n); err != nil {
 		return n, err
@@ -77,6 +78,7 @@ func (sc *clusterScope) translateService(s *lb.Service) error {
 			kept = append(kept, local)
 		}
 	}
+
 	s.ClusterIPs = kept
 	if !sc.local {
 		s.Slices = nil // Their addresses are in the peer's network.

@@ -21,11 +21,14 @@ func (sc *clusterScope) fullyAliased() bool { return sc.cfg.Claims.Self().Aliase
 // aliasedPart returns a peer's description without the pod ranges that still need
 // an alias, and the reason to wait if there are any. Ranges are added while
 // the peer runs, and a new one must not hold back the others.
-func aliasedPart(info identity.ClusterInfo, with addressing) (usable identity.ClusterInfo, pending error) {
+func aliasedPart(
+	info identity.ClusterInfo, with addressing,
+) (usable identity.ClusterInfo, pending error) {
 	info.PodCIDRs = slices.DeleteFunc(slices.Clone(info.PodCIDRs), func(p netip.Prefix) bool {
 		_, missing := with.aliases.Unaliased(with.real.Outside([]netip.Prefix{p}))
 		if missing {
-			pending = fmt.Errorf("%w: the alias of cluster %s's pod CIDR %s", errMissingDependency, info.Name, p)
+			pending = fmt.Errorf("%w: the alias of cluster %s's pod CIDR %s",
+				errMissingDependency, info.Name, p)
 		}
 		return missing
 	})
@@ -51,7 +54,8 @@ func (sc *clusterScope) updateRanges(txn statedb.WriteTxn) error {
 // usable range for a real pod address yet.
 func (sc *clusterScope) awaitRange(real netip.Addr) error {
 	if sc.info.ByAddress() && !inRanges(sc.info.PodCIDRs, real) {
-		return fmt.Errorf("%w: a pod CIDR of cluster %s that contains %s", errMissingDependency, sc.cfg.Cluster, real)
+		return fmt.Errorf("%w: a pod CIDR of cluster %s that contains %s",
+			errMissingDependency, sc.cfg.Cluster, real)
 	}
 	return nil
 }
@@ -68,6 +72,7 @@ func (sc *clusterScope) withoutUnroutable(txn statedb.ReadTxn, slice *lb.Slice) 
 	if !sc.info.ByAddress() {
 		return nil
 	}
+
 	nodes := sc.knownNodes(txn)
 	slice.Backends = slices.DeleteFunc(slice.Backends, func(b lb.SliceBackend) bool {
 		if n, ok := nodes.ByName(identity.NodeName{Cluster: sc.cfg.Cluster, Node: b.Node}); ok &&

@@ -45,11 +45,13 @@ func coalesce(events []kvstore.Event) []change {
 		}
 		last[ev.Key] = i
 	}
+
 	out := make([]change, 0, len(last))
 	for i, ev := range events {
 		if last[ev.Key] == i {
 			out = append(out, change{
-				Event: ev, renewed: deleted[ev.Key] && isVersioned(ev.Key), skipped: written[ev.Key],
+				Event: ev, renewed: deleted[ev.Key] && isVersioned(ev.Key),
+				skipped: written[ev.Key],
 			})
 		}
 	}

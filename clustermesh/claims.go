@@ -100,7 +100,9 @@ func (c *Claims) SetAttached(networks []netip.Prefix) (hidden bool) {
 // SetAddressing is SetAliases for a peer that may have real IPs. If it has or had
 // any, its Follower changes the rows in place. It also returns false if the peer's
 // claims hide an attached network.
-func (c *Claims) SetAddressing(cluster string, aliases identity.Aliases, realIPs identity.RealIPs) bool {
+func (c *Claims) SetAddressing(
+	cluster string, aliases identity.Aliases, realIPs identity.RealIPs,
+) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if _, _, hides := overlap(c.clusters[cluster].Ranges(), c.attached); hides {
@@ -116,6 +118,7 @@ func (c *Claims) SetAddressing(cluster string, aliases identity.Aliases, realIPs
 		!slices.Equal(aliases.LocalRanges(real.Ranges()), before.aliases.LocalRanges(real.Ranges())) {
 		return false
 	}
+
 	c.peers[cluster] = now
 	c.changes++
 	return true
@@ -197,18 +200,23 @@ func (c *Claims) claim(info identity.ClusterInfo) (addressing, error) {
 func (c *Claims) claimLocked(info identity.ClusterInfo, with addressing) error {
 	if c.self.AliasesAll(info) {
 		if p, missing := with.aliases.Unaliased(with.real.Aliased(info).Ranges()); missing {
-			return fmt.Errorf("cluster %s: CIDR %s may contain other machines; %w", info.Name, p, errOverlap)
+			return fmt.Errorf("cluster %s: CIDR %s may contain other machines; %w",
+				info.Name, p, errOverlap)
 		}
 	}
+
 	// Discovered ranges may grow over a peer's alias, which is then replaced.
 	discovered := info.Name == c.self.Name && info.ByAddress()
 	local := with.aliases.LocalCluster(info)
 	if info.ByAddress() {
 		local = with.real.Aliased(local)
 	}
+
 	if a, b, ok := overlap(with.real.CIDRs, slices.Concat(c.self.KnownPodCIDRs(), c.self.ServiceCIDRs)); ok {
-		return fmt.Errorf("cluster %s: CIDR %s overlaps %s of cluster %s; %w", info.Name, a, b, c.self.Name, errOverlap)
+		return fmt.Errorf("cluster %s: CIDR %s overlaps %s of cluster %s; %w",
+			info.Name, a, b, c.self.Name, errOverlap)
 	}
+
 	ranges := local.Ranges()
 	for i := range ranges {
 		if a, b, ok := overlap(ranges[:i], ranges[i:i+1]); ok {
@@ -216,9 +224,12 @@ func (c *Claims) claimLocked(info identity.ClusterInfo, with addressing) error {
 				info.Name, a, b, errOverlap)
 		}
 	}
+
 	if a, b, ok := overlap(ranges, c.attached); ok && info.Name != c.self.Name {
-		return fmt.Errorf("cluster %s: CIDR %s overlaps this host's network %s; %w", info.Name, a, b, errOverlap)
+		return fmt.Errorf("cluster %s: CIDR %s overlaps this host's network %s; %w",
+			info.Name, a, b, errOverlap)
 	}
+
 	for name, other := range c.clusters {
 		if name == info.Name {
 			continue
@@ -232,14 +243,18 @@ func (c *Claims) claimLocked(info identity.ClusterInfo, with addressing) error {
 			taken = append(taken, c.peers[name].real.Reserved()...)
 		}
 		if a, b, ok := overlap(ranges, taken); ok && !discovered {
-			return fmt.Errorf("cluster %s: CIDR %s overlaps %s of cluster %s; %w", info.Name, a, b, name, errOverlap)
+			return fmt.Errorf("cluster %s: CIDR %s overlaps %s of cluster %s; %w",
+				info.Name, a, b, name, errOverlap)
 		}
 	}
+
 	if accepted, limited := c.accepted[info.Name]; limited && !c.self.AliasesAll(info) {
 		if added := (identity.RealIPs{CIDRs: accepted}).Outside(info.Ranges()); len(added) > 0 {
-			return fmt.Errorf("cluster %s: CIDR %s was added after the clusters connected; %w", info.Name, added[0], errOverlap)
+			return fmt.Errorf("cluster %s: CIDR %s was added after the clusters connected; %w",
+				info.Name, added[0], errOverlap)
 		}
 	}
+
 	c.clusters[info.Name] = local
 	c.real[info.Name] = info
 	c.changes++
@@ -269,9 +284,12 @@ func (c *Claims) Changes() int {
 
 // Foreign returns the pod or service CIDR that contains ip, and its owner,
 // considering all clusters except the given one.
-func (c *Claims) Foreign(cluster string, ip netip.Addr) (other string, prefix netip.Prefix, ok bool) {
+func (c *Claims) Foreign(
+	cluster string, ip netip.Addr,
+) (other string, prefix netip.Prefix, ok bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	for name, info := range c.clusters {
 		if name == cluster {
 			continue
@@ -292,7 +310,9 @@ func (c *Claims) Own(cluster string, ip netip.Addr) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	info, ok := c.clusters[cluster]
-	return ok && slices.ContainsFunc(info.ServiceCIDRs, func(p netip.Prefix) bool { return p.Contains(ip) })
+	return ok && slices.ContainsFunc(info.ServiceCIDRs, func(p netip.Prefix) bool {
+		return p.Contains(ip)
+	})
 }
 
 // Ranges returns all clusters' service CIDRs, and the pod CIDRs that have nothing but pods.

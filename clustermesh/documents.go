@@ -13,6 +13,7 @@ func (f *Follower) acceptDocument(txn statedb.WriteTxn, key, path string, value 
 	if f.scope.local {
 		return nil // local documents come from where they were declared
 	}
+
 	d, err := policy.DecodeDocument(f.Cluster, path, value)
 	if err != nil {
 		return err
@@ -21,6 +22,7 @@ func (f *Follower) acceptDocument(txn statedb.WriteTxn, key, path string, value 
 		f.Journal.Delete(key)
 		return f.deleteDocument(txn, path)
 	}
+
 	f.save(key, value)
 	// Insert even an unchanged document: the new row confirms that a copy
 	// restored from disk is still current.

@@ -218,6 +218,7 @@ func (e *Exporter) campaign(ctx context.Context) (held *kvstore.Held, term uint6
 	if err := e.checkStore(ctx); err != nil {
 		return nil, 0, err
 	}
+
 	if old := e.election.leader; old.revision != 0 {
 		err := e.Store.Txn(ctx, []kvstore.Condition{{Key: leaderKey, Revision: old.revision}},
 			[]kvstore.Op{{Kind: kvstore.OpDelete, Key: leaderKey}})
@@ -226,10 +227,12 @@ func (e *Exporter) campaign(ctx context.Context) (held *kvstore.Held, term uint6
 		}
 		e.Log.Info("the previous service exporter is unavailable", "node", old.Node)
 	}
+
 	last, err := e.Store.Get(ctx, termKey)
 	if err != nil && !errors.Is(err, kvstore.ErrNotFound) {
 		return nil, 0, err
 	}
+
 	now := time.Now()
 	l := leadership{
 		Node: e.Node, Since: now.UTC(),
@@ -238,6 +241,7 @@ func (e *Exporter) campaign(ctx context.Context) (held *kvstore.Held, term uint6
 	if held, err = e.Store.Hold(ctx, leaderKey, l.encode(), leaderTTL); err != nil {
 		return nil, 0, err
 	}
+
 	l.revision = held.Revision
 	err = e.Store.Txn(ctx, []kvstore.Condition{
 		{Key: leaderKey, Revision: held.Revision}, {Key: termKey, Revision: last.Revision},
@@ -246,13 +250,16 @@ func (e *Exporter) campaign(ctx context.Context) (held *kvstore.Held, term uint6
 	if err != nil {
 		return nil, 0, errors.Join(err, held.Release(ctx))
 	}
+
 	e.election.leader = l
 	e.election.term = l.Term
 	return held, l.Term, nil
 }
 
 // serve publishes while this agent is the leader, and then resigns.
-func (e *Exporter) serve(ctx context.Context, held *kvstore.Held, term uint64, elections <-chan kvstore.Batch) error {
+func (e *Exporter) serve(
+	ctx context.Context, held *kvstore.Held, term uint64, elections <-chan kvstore.Batch,
+) error {
 	e.setState(ExporterState{Leader: e.Node, Self: true, Since: e.election.leader.Since})
 	e.Log.Info("this agent is now the service exporter", "term", term)
 	leading, end := context.WithCancel(ctx)
@@ -262,6 +269,7 @@ func (e *Exporter) serve(ctx context.Context, held *kvstore.Held, term uint64, e
 		besides.Go(func() { e.shareProblems(leading, elected) })
 		besides.Go(func() { e.Meanwhile(leading) })
 	}
+
 	err := e.lead(ctx, held, term, elections)
 	end()
 	besides.Wait()
@@ -270,11 +278,13 @@ func (e *Exporter) serve(ctx context.Context, held *kvstore.Held, term uint64, e
 	if e.election.leader.revision == held.Revision {
 		e.election.leader = leadership{}
 	}
+
 	release, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 	defer cancel()
 	if err := held.Release(release); err != nil {
 		e.Log.Debug("failed to resign; the next exporter must wait for this agent's lease to expire", "error", err)
 	}
+
 	if errors.Is(err, errDeposed) {
 		return nil
 	}

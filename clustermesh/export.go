@@ -143,7 +143,8 @@ func newExport(e *Exporter, revision int64, term uint64) (*export, error) {
 	x := &export{
 		Exporter: e, fence: kvstore.Condition{Key: leaderKey, Revision: revision}, term: term,
 		limit: rate.NewLimiter(exportRate, exportBurst), access: routing.AccessRows{},
-		shared: map[lb.Name]map[string]struct{}{}, dirty: map[item]struct{}{}, stored: map[item]uint64{},
+		shared: map[lb.Name]map[string]struct{}{}, dirty: map[item]struct{}{},
+		stored:  map[item]uint64{},
 		written: map[item][]uint64{}, gossiped: map[item]uint64{}, problems: map[item]error{},
 		external: map[item]bool{},
 	}
@@ -151,6 +152,7 @@ func newExport(e *Exporter, revision int64, term uint64) (*export, error) {
 		x.gossiped[it] = hashUnknown
 		x.dirty[it] = struct{}{}
 	}
+
 	t := e.Tables
 	txn := t.DB.WriteTxn(t.Services, t.Backends, t.GatewayRoutes)
 	defer txn.Abort()
@@ -184,27 +186,35 @@ func (x *export) step(ctx context.Context) (more tableWatches, err error) {
 	if relisted {
 		x.compared = false
 	}
+
 	for _, s := range seen {
 		x.observe(s)
 	}
+
 	more = x.collectChanges()
 	if err := available(x.Store); err != nil {
 		return more, errors.Join(err, x.gossipSlices(ctx))
 	}
+
 	if !x.compared {
 		if err := x.compare(ctx); err != nil {
 			return more, err
 		}
 	}
+
 	if err := x.flush(ctx); err != nil {
 		return more, err
 	}
+
+	// The marker tells readers that the export is complete, so it follows the flush.
 	if x.marked {
 		return more, nil
 	}
+
 	beat := encodeServicesMarker(x.Node, x.term, time.Now())
 	err = x.write(ctx, []kvstore.Op{{
-		Kind: kvstore.OpPut, Key: identity.SyncedKey(x.Cluster.Name, identity.ServicesMark), Value: beat,
+		Kind: kvstore.OpPut, Key: identity.SyncedKey(x.Cluster.Name, identity.ServicesMark),
+		Value: beat,
 	}})
 	x.marked = err == nil
 	return more, err
@@ -218,6 +228,7 @@ func (x *export) collectChanges() tableWatches {
 			x.dirty[it] = struct{}{}
 		}
 	}
+
 	read := x.Tables.DB.ReadTxn()
 	services, moreServices := x.services.Next(read)
 	for change := range services {
@@ -226,16 +237,19 @@ func (x *export) collectChanges() tableWatches {
 			x.setShared(read, s.Name, !change.Deleted && s.Global && s.Shared)
 		}
 	}
+
 	backends, moreBackends := x.backends.Next(read)
 	for change := range backends {
 		if b := change.Object.Object; b.Cluster == x.Cluster.Name {
 			x.markMoved(read, b)
 		}
 	}
+
 	routes, moreRoutes := x.routes.Next(read)
 	for change := range routes {
 		for _, name := range x.access.Update(change.Object.Object, change.Deleted) {
-			x.dirty[item{service: name}], x.dirty[item{service: lb.DerivedName(name)}] = struct{}{}, struct{}{}
+			x.dirty[item{service: name}] = struct{}{}
+			x.dirty[item{service: lb.DerivedName(name)}] = struct{}{}
 		}
 	}
 	return tableWatches{moreServices, moreBackends, moreRoutes}
@@ -279,6 +293,7 @@ func (x *export) markDirty(b lb.Backend) {
 // observe handles an item observed in etcd. A value that this agent did not write
 // is marked dirty, so that it is restored.
 func (x *export) observe(s observation) {
+	// The watch returns this agent's own writes in order, so earlier ones are past too.
 	if i := slices.Index(x.written[s.item], s.value); i >= 0 {
 		x.written[s.item] = x.written[s.item][i+1:]
 		if len(x.written[s.item]) == 0 {
@@ -286,11 +301,13 @@ func (x *export) observe(s observation) {
 		}
 		return
 	}
+
 	if s.value == hashAbsent {
 		delete(x.stored, s.item)
 	} else {
 		x.stored[s.item] = hashUnknown
 	}
+
 	x.dirty[s.item] = struct{}{}
 	if x.compared {
 		x.Log.Warn("an exported entry was modified externally; restoring it", "key", s.key(x.Cluster.Name))
@@ -312,14 +329,17 @@ func (x *export) compare(ctx context.Context) error {
 			}
 		}
 	}
+
 	for row := range x.Tables.Services.Prefix(x.Tables.DB.ReadTxn(), x.Tables.Services.ByKey(x.Cluster.Name+"/")) {
 		x.dirty[item{service: row.Object.Name}] = struct{}{}
 	}
+
 	for name, known := range x.shared {
 		for slice := range known {
 			x.dirty[item{name, slice}] = struct{}{}
 		}
 	}
+
 	x.stored = stored
 	x.compared = true
 	x.everListed = true
@@ -363,6 +383,7 @@ func (x *export) flush(ctx context.Context) error {
 			deletes = append(deletes, it)
 		}
 	}
+
 	slices.SortFunc(puts, item.compare)
 	slices.SortFunc(deletes, func(a, b item) int { return b.compare(a) })
 	var batch exportBatch
@@ -374,9 +395,12 @@ func (x *export) flush(ctx context.Context) error {
 		}
 		x.add(read, it, &batch)
 	}
+
 	if err := x.writeBatch(ctx, &batch); err != nil || len(x.reflagged) == 0 {
 		return err
 	}
+
+	// A Service's entry says whether backends were omitted, and that may have changed.
 	for _, name := range x.reflagged {
 		x.dirty[item{service: name}] = struct{}{}
 	}
@@ -389,6 +413,7 @@ func (x *export) gossipSlices(ctx context.Context) error {
 	if !x.everListed && !x.acting {
 		return nil // without a listing, every slice would look new
 	}
+
 	read := x.Tables.DB.ReadTxn()
 	for it := range x.dirty {
 		if it.slice == "" {
@@ -402,7 +427,11 @@ func (x *export) gossipSlices(ctx context.Context) error {
 				continue
 			}
 		}
-		if last, gossiped := x.gossiped[it]; (gossiped && last == content) || (!gossiped && x.isStored(it, content)) {
+
+		// Peers have the content that was last gossiped, or else the one in etcd.
+		last, gossiped := x.gossiped[it]
+		peersHaveIt := (gossiped && last == content) || (!gossiped && x.isStored(it, content))
+		if peersHaveIt {
 			continue
 		}
 		if err := x.limit.Wait(ctx); err != nil {
@@ -461,15 +490,18 @@ func (x *export) add(read statedb.ReadTxn, it item, batch *exportBatch) {
 	} else {
 		delete(x.problems, it)
 	}
+
 	if _, gossiped := x.gossiped[it]; !gossiped && x.isStored(it, content) {
 		delete(x.dirty, it)
 		return
 	}
+
 	op := kvstore.Op{Kind: kvstore.OpDelete, Key: it.key(x.Cluster.Name)}
 	if value != nil {
 		op.Kind = kvstore.OpPut
 		op.Value = value
 	}
+
 	batch.ops = append(batch.ops, op)
 	batch.items = append(batch.items, it)
 	batch.contents = append(batch.contents, content)
@@ -483,12 +515,16 @@ func (x *export) build(read statedb.ReadTxn, it item) (value []byte, content uin
 		x.forwarded(read, it, nil)
 		return nil, hashAbsent, nil
 	}
+
 	t := x.Tables
 	if it.slice != "" {
 		return x.buildSlice(read, it)
 	}
+
 	row, _, _ := t.Services.Get(read, t.Services.ByKey(x.Cluster.Name+"/"+it.service.String()))
-	service := row.Object.Exported().WithControls(func(name lb.Name) lb.Access { return table.AccessOf(t, read, name) })
+	service := row.Object.Exported().WithControls(func(name lb.Name) lb.Access {
+		return table.AccessOf(t, read, name)
+	})
 	service.Unexported = x.omitsBackends(it.service)
 	if err := lb.CheckService(service); err != nil {
 		return nil, hashAbsent, fmt.Errorf("cannot export service %s: %w", it.service, err)
@@ -498,7 +534,9 @@ func (x *export) build(read statedb.ReadTxn, it item) (value []byte, content uin
 }
 
 // buildSlice omits backends that would make peers reject the whole slice.
-func (x *export) buildSlice(read statedb.ReadTxn, it item) (value []byte, content uint64, left error) {
+func (x *export) buildSlice(
+	read statedb.ReadTxn, it item,
+) (value []byte, content uint64, left error) {
 	t := x.Tables
 	check := x.backendCheck(read)
 	var backends, external []lb.Backend
@@ -516,14 +554,17 @@ func (x *export) buildSlice(read statedb.ReadTxn, it item) (value []byte, conten
 		}
 		backends = append(backends, b)
 	}
+
 	forwarders := x.forwarded(read, it, external)
 	if len(external) == 0 && x.mayBeHostPods(read, backends) {
 		x.external[it] = false
 	}
+
 	backends = append(backends, forwarders...)
 	if len(backends) == 0 {
 		return nil, hashAbsent, left
 	}
+
 	slice, err := lb.ClusterSlice(backends)
 	if err == nil {
 		content = contentOfSlice(slice)
@@ -532,8 +573,10 @@ func (x *export) buildSlice(read statedb.ReadTxn, it item) (value []byte, conten
 		slice.Sequence = x.sequence
 		err = lb.CheckSlice(slice)
 	}
+
 	if err != nil {
-		return nil, hashAbsent, fmt.Errorf("cannot export the backends of service %s: %w", it.service, err)
+		return nil, hashAbsent, fmt.Errorf("cannot export the backends of service %s: %w",
+			it.service, err)
 	}
 	return lb.EncodeSlice(slice), content, left
 }
@@ -546,10 +589,13 @@ func (x *export) writeBatch(ctx context.Context, batch *exportBatch) error {
 	if err := x.limit.Wait(ctx); err != nil {
 		return err
 	}
+
+	// Remember the values, so that observe does not take them for another writer's.
 	for i, it := range batch.items {
-		sights := append(x.written[it], hashValue(batch.ops[i].Kind == kvstore.OpPut, batch.ops[i].Value))
-		x.written[it] = sights[max(0, len(sights)-maxWritten):]
+		hashes := append(x.written[it], hashValue(batch.ops[i].Kind == kvstore.OpPut, batch.ops[i].Value))
+		x.written[it] = hashes[max(0, len(hashes)-maxWritten):]
 	}
+
 	err := x.writeOrGossip(ctx, batch)
 	for i, it := range batch.items {
 		switch {
@@ -566,6 +612,7 @@ func (x *export) writeBatch(ctx context.Context, batch *exportBatch) error {
 			x.markSettled(it)
 		}
 	}
+
 	*batch = exportBatch{}
 	return err
 }

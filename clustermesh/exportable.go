@@ -14,7 +14,9 @@ func (e *Exporter) backendCheck(read statedb.ReadTxn) func(lb.Backend) error {
 		return func(b lb.Backend) error { return checkPodBackend(nodes, b) }
 	}
 
-	channel := identity.Channel{Cluster: e.Cluster.Name, ID: e.Cluster.ID, PodCIDRs: e.Cluster.PodCIDRs, Nodes: nodes}
+	channel := identity.Channel{
+		Cluster: e.Cluster.Name, ID: e.Cluster.ID, PodCIDRs: e.Cluster.PodCIDRs, Nodes: nodes,
+	}
 	return lb.Channel{Channel: channel}.CheckBackend
 }
 

@@ -112,10 +112,12 @@ func (e *Exporter) State() ExporterState {
 func (e *Exporter) Observe(batch kvstore.Batch) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
+
 	e.trackGossiped(batch)
 	if !e.state.Self {
 		return
 	}
+
 	e.relisted = e.relisted || batch.Listed
 	for _, ev := range batch.Events {
 		if it, ok := itemOf(e.Cluster.Name, ev.Key); ok {
@@ -154,12 +156,14 @@ const maxAheadOfStore = 8192
 // that etcd has received. Only batches from etcd have a revision. The caller
 // must hold mu.
 func (e *Exporter) trackGossiped(batch kvstore.Batch) {
+	fromEtcd := batch.Revision != 0
 	for _, ev := range batch.Events {
 		it, ok := itemOf(e.Cluster.Name, ev.Key)
 		if !ok || it.slice == "" {
 			continue
 		}
-		if batch.Revision != 0 {
+
+		if fromEtcd {
 			e.storedSlices[it] = struct{}{}
 			if ev.Kind == kvstore.EventDelete {
 				delete(e.storedSlices, it)
@@ -168,14 +172,16 @@ func (e *Exporter) trackGossiped(batch kvstore.Batch) {
 				continue
 			}
 		}
+
 		v, _ := identity.VersionOf(ev.Value)
-		if batch.Revision == 0 && v.Incarnation <= math.MaxInt64 { // leaves room for later terms
+		if !fromEtcd && v.Incarnation <= math.MaxInt64 { // leaves room for later terms
 			e.gossipTerm = max(e.gossipTerm, v.Incarnation)
 		}
+
 		switch {
-		case batch.Revision == 0 && len(e.aheadOfStore) < maxAheadOfStore:
+		case !fromEtcd && len(e.aheadOfStore) < maxAheadOfStore:
 			e.aheadOfStore[it] = v
-		case batch.Revision != 0 && (ev.Kind == kvstore.EventDelete || !e.aheadOfStore[it].Newer(v)):
+		case fromEtcd && (ev.Kind == kvstore.EventDelete || !e.aheadOfStore[it].Newer(v)):
 			delete(e.aheadOfStore, it)
 		}
 	}
@@ -231,7 +237,9 @@ const (
 )
 
 // lead publishes until another agent takes over or ctx is done.
-func (e *Exporter) lead(ctx context.Context, held *kvstore.Held, term uint64, elections <-chan kvstore.Batch) error {
+func (e *Exporter) lead(
+	ctx context.Context, held *kvstore.Held, term uint64, elections <-chan kvstore.Batch,
+) error {
 	x, err := newExport(e, held.Revision, term)
 	if err != nil {
 		return err
@@ -249,6 +257,7 @@ func (e *Exporter) lead(ctx context.Context, held *kvstore.Held, term uint64, el
 		if e.latestGossipTerm() > term {
 			return fmt.Errorf("%w: another agent has published in a later term", errDeposed)
 		}
+
 		more, err := x.step(ctx)
 		switch {
 		case ctx.Err() != nil:

@@ -18,6 +18,7 @@ func (x *export) writeOrGossip(ctx context.Context, batch *exportBatch) error {
 	if !x.marked || batch.full() { // A bulk export is slow anyway, and too large for gossip.
 		return x.write(ctx, batch.ops)
 	}
+
 	written := make(chan error, 1)
 	go func() { written <- x.write(ctx, batch.ops) }()
 	select {
@@ -30,7 +31,9 @@ func (x *export) writeOrGossip(ctx context.Context, batch *exportBatch) error {
 			continue
 		}
 		op := batch.ops[i]
-		n := News{Node: x.Node, Key: op.Key, Withdrawn: op.Kind == kvstore.OpDelete, Value: op.Value}
+		n := News{
+			Node: x.Node, Key: op.Key, Withdrawn: op.Kind == kvstore.OpDelete, Value: op.Value,
+		}
 		n.Version, _ = identity.VersionOf(op.Value)
 		if n.Withdrawn {
 			x.sequence++

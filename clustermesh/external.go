@@ -19,16 +19,20 @@ type ExternalBackends interface {
 }
 
 // forwarded returns the forwarders of a slice's external backends.
-func (x *export) forwarded(read statedb.ReadTxn, it item, external []lb.Backend) (forwarders []lb.Backend) {
+func (x *export) forwarded(
+	read statedb.ReadTxn, it item, external []lb.Backend,
+) (forwarders []lb.Backend) {
 	omits := false
 	for _, b := range external {
 		found, err := x.External.Forwarders(read, b)
 		forwarders = append(forwarders, found...)
 		omits = omits || err != nil
 	}
+
 	if omits != x.external[it] {
 		x.reflagged = append(x.reflagged, it.service)
 	}
+
 	x.external[it] = omits
 	if len(external) == 0 {
 		delete(x.external, it)
@@ -55,7 +59,9 @@ func (l *Own) slicesOf(read statedb.ReadTxn, s lb.Service) []lb.Slice {
 	}
 
 	previous := l.slices[s.Name]
-	ofPods := slices.DeleteFunc(slices.Clone(previous), func(s lb.Slice) bool { return s.OnlyForPeers() })
+	ofPods := slices.DeleteFunc(slices.Clone(previous), func(s lb.Slice) bool {
+		return s.OnlyForPeers()
+	})
 	all := lb.SlicesFor(l.Node.Name, s, l.endpointViews(read, s), ofPods)
 	for i, manual := range s.Slices {
 		slice := manual.Of(&s)
@@ -84,7 +90,8 @@ func (l *Own) forwardersOf(slice lb.Slice) (own []lb.SliceBackend) {
 		for _, f := range forwarders {
 			if f.Node == l.Node.Name {
 				own = append(own, lb.SliceBackend{
-					Address: f.Address, Endpoint: f.Endpoint, Terminating: f.Terminating, Hostname: f.Hostname,
+					Address: f.Address, Endpoint: f.Endpoint, Terminating: f.Terminating,
+					Hostname: f.Hostname,
 				})
 			}
 		}

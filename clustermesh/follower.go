@@ -173,7 +173,8 @@ func NewFollower(cfg FollowerConfig) *Follower {
 	f.scope = &clusterScope{cfg: shared, local: cfg.Cluster == cfg.Self.Cluster}
 	f.versions = &versionTracker{
 		cfg: shared, scope: f.scope,
-		applied: map[string]identity.Version{}, pending: map[string]pendingUpdate{}, tombstones: map[string]tombstone{},
+		applied: map[string]identity.Version{}, pending: map[string]pendingUpdate{},
+		tombstones: map[string]tombstone{},
 	}
 	f.waiting = &waitList{cfg: shared, entries: map[string]waitingEntry{}}
 	f.own = &ownKeyTracker{cfg: shared, scope: f.scope, keys: map[string]struct{}{}}
@@ -230,7 +231,8 @@ func (f *Follower) State() State {
 	return State{
 		Synced: f.synced, Accepted: f.count, Heartbeat: f.heartbeat, Ahead: f.ahead, Lost: f.lost,
 		Held: f.held, HeldNodes: f.heldNodes, Info: f.cluster,
-		Announced: f.announced, Overlaps: f.overlaps, Restored: f.restored && !f.synced && f.cluster != nil,
+		Announced: f.announced, Overlaps: f.overlaps,
+		Restored:  f.restored && !f.synced && f.cluster != nil,
 		Switching: hasRealIPs(f.addressing, want) && !f.addressing.equal(want),
 	}
 }
@@ -244,16 +246,21 @@ func (f *Follower) Run(ctx context.Context) error {
 	tick := time.NewTimer(waitGrace / 2)
 	defer tick.Stop()
 	started := time.Now()
+
+	// The saved state is needed only if etcd is late, so its first batch ends the
+	// checks.
 	var checkRestore <-chan time.Time
 	if f.Journal.Size() > 0 {
 		checkRestore = time.After(restorePoll)
 	}
+
 	for {
 		select {
 		case batch, ok := <-watch:
 			if !ok {
 				if ctx.Err() == nil {
-					return fmt.Errorf("watch the etcd of cluster %s: %w", f.Cluster, kvstore.ErrClosed)
+					return fmt.Errorf("watch the etcd of cluster %s: %w",
+						f.Cluster, kvstore.ErrClosed)
 				}
 				return nil
 			}
@@ -300,6 +307,7 @@ func (f *Follower) apply(batch kvstore.Batch) {
 	if batch.Listed && !f.listed {
 		batch = f.firstListing(batch, time.Now())
 	}
+
 	lost := f.loss.detect(batch)
 	f.listing = batch.Listed
 	f.reportExported(batch)
@@ -312,6 +320,7 @@ func (f *Follower) apply(batch kvstore.Batch) {
 		if c.skipped != nil && !lost {
 			f.versions.observeSkipped(c.Key, c.skipped, time.Now())
 		}
+
 		switch {
 		case c.Kind == kvstore.EventPut && !f.versions.observePut(c.Key, c.Value):
 			// Gossip has already withdrawn the entry, and etcd will follow.
@@ -329,6 +338,7 @@ func (f *Follower) apply(batch kvstore.Batch) {
 			f.delete(txn, c.Key)
 		}
 	}
+
 	f.retryWaiting(w.txn)
 	f.loss.finishBatch(w.txn)
 	f.commit(w.txn)
@@ -389,6 +399,7 @@ func (f *Follower) report(batch kvstore.Batch) {
 	if announced && f.Changed != nil {
 		f.Changed()
 	}
+
 	f.own.report(batch.Listed)
 	switch {
 	case first && f.empty && !f.Fresh:
@@ -404,6 +415,7 @@ func (f *Follower) acceptHeartbeat(key string, value []byte) error {
 	if err != nil {
 		return err
 	}
+
 	f.mu.Lock()
 	f.heartbeat = time.Now()
 	if !f.listing { // a listed heartbeat may be old

@@ -18,34 +18,54 @@ func Forget(t *table.Tables, cluster string) error {
 	defer txn.Abort()
 	for _, forget := range []func() error{
 		func() error {
-			return forgetRows(txn, t.Services, func(s lb.Service) bool { return s.Cluster == cluster })
+			return forgetRows(txn, t.Services, func(s lb.Service) bool {
+				return s.Cluster == cluster
+			})
 		},
 		func() error {
-			return forgetRows(txn, t.Backends, func(b lb.Backend) bool { return b.Cluster == cluster })
+			return forgetRows(txn, t.Backends, func(b lb.Backend) bool {
+				return b.Cluster == cluster
+			})
 		},
 		func() error {
-			return forgetRows(txn, t.Stale, func(s table.StaleBackend) bool { return s.Cluster == cluster })
+			return forgetRows(txn, t.Stale, func(s table.StaleBackend) bool {
+				return s.Cluster == cluster
+			})
 		},
 		func() error {
-			return forgetRows(txn, t.Censuses, func(c table.Census) bool { return c.Cluster == cluster })
+			return forgetRows(txn, t.Censuses, func(c table.Census) bool {
+				return c.Cluster == cluster
+			})
 		},
 		func() error {
-			return forgetRows(txn, t.Addresses, func(a identity.Address) bool { return a.Cluster == cluster })
+			return forgetRows(txn, t.Addresses, func(a identity.Address) bool {
+				return a.Cluster == cluster
+			})
 		},
 		func() error {
-			return forgetRows(txn, t.Claims, func(a identity.Address) bool { return a.Cluster == cluster })
+			return forgetRows(txn, t.Claims, func(a identity.Address) bool {
+				return a.Cluster == cluster
+			})
 		},
 		func() error {
-			return forgetRows(txn, t.Identities, func(i identity.Identity) bool { return i.Cluster == cluster })
+			return forgetRows(txn, t.Identities, func(i identity.Identity) bool {
+				return i.Cluster == cluster
+			})
 		},
 		func() error {
-			return forgetRows(txn, t.Nodes, func(n identity.Node) bool { return n.Cluster == cluster })
+			return forgetRows(txn, t.Nodes, func(n identity.Node) bool {
+				return n.Cluster == cluster
+			})
 		},
 		func() error {
-			return forgetRows(txn, t.Documents, func(d policy.Document) bool { return d.Cluster == cluster })
+			return forgetRows(txn, t.Documents, func(d policy.Document) bool {
+				return d.Cluster == cluster
+			})
 		},
 		func() error {
-			return forgetRows(txn, t.DNSDocuments, func(d *globaldns.Document) bool { return d.Cluster == cluster })
+			return forgetRows(txn, t.DNSDocuments, func(d *globaldns.Document) bool {
+				return d.Cluster == cluster
+			})
 		},
 		func() error { return table.JudgeBackends(txn, t) },
 		func() error { return table.Remove(txn, t.Drains, cluster) },
@@ -55,6 +75,7 @@ func Forget(t *table.Tables, cluster string) error {
 			return err
 		}
 	}
+
 	txn.Commit()
 	return nil
 }

@@ -21,7 +21,10 @@ const (
 // it, but writes only if no other node has done so recently. The age function
 // returns the age of the latest heartbeat seen, and now returns the current
 // time.
-func Beat(ctx context.Context, store kvstore.Store, node string, now func() time.Time, age func() time.Duration) error {
+func Beat(
+	ctx context.Context, store kvstore.Store, node string, now func() time.Time,
+	age func() time.Duration,
+) error {
 	return BeatInTurn(ctx, store, node, now, age, func() int { return 0 })
 }
 

@@ -96,9 +96,11 @@ func (f *Follower) applyImport(ctx context.Context) {
 	if wanted == f.Import {
 		return
 	}
+
 	if widens := wanted.Intersect(f.Import) != wanted; widens && len(f.imports.ignored) > 0 {
 		f.imports.startListing(ctx, f.Store)
 	}
+
 	f.Import = wanted
 	txn := f.writeTxn()
 	defer txn.Abort()
@@ -120,11 +122,13 @@ func (f *Follower) importableKeys(txn statedb.ReadTxn) map[string]struct{} {
 	for row := range t.Services.Prefix(txn, t.Services.ByKey(f.Cluster+"/")) {
 		keys[lb.ServiceKey(f.Cluster, row.Object.Name)] = struct{}{}
 	}
+
 	for b := range t.EachListed(txn) {
 		if b.Cluster == f.Cluster {
 			keys[lb.SliceKey(f.Cluster, b.Service, b.Slice)] = struct{}{}
 		}
 	}
+
 	for row := range t.Documents.Prefix(txn, t.Documents.ByKey(f.Cluster+"/")) {
 		keys[policy.ExportPrefix(f.Cluster)+row.Object.Path()] = struct{}{}
 	}

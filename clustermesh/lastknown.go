@@ -74,6 +74,7 @@ func (f *Follower) restore(now time.Time) {
 		f.journalUnusable.Store(true)
 		return
 	}
+
 	w := f.newBatchWriter()
 	defer w.abort()
 	f.revision = max(revision, -revision)
@@ -90,6 +91,7 @@ func (f *Follower) restore(now time.Time) {
 			f.put(txn, c.Key, c.Value)
 		}
 	}
+
 	f.retryWaiting(w.txn)
 	f.restoring = false
 	f.commit(w.txn)
@@ -111,16 +113,19 @@ func (f *Follower) firstListing(batch kvstore.Batch, now time.Time) kvstore.Batc
 	if saved := f.Journal.Revision(); !f.restored && (saved < 0 || batch.Revision < saved) {
 		f.restore(now)
 	}
+
 	if !f.restored {
 		f.Journal.Reset()
 		return batch
 	}
+
 	listed := make(keySet, len(batch.Events))
 	for _, ev := range batch.Events {
 		if ev.Key != identity.ClusterKey || f.describesCluster(ev.Value) {
 			listed.add(ev.Key)
 		}
 	}
+
 	for key := range f.restoredKeys.all() {
 		if !listed.has(key) {
 			batch.Events = append(batch.Events, kvstore.Event{Kind: kvstore.EventDelete, Key: key})

@@ -27,9 +27,12 @@ func (e *Exporter) SetLeaderProblems(all []string) {
 		}
 		problems = append(problems, p)
 	}
+
 	if more := len(all) - len(problems); more > 0 {
-		problems = append(problems, fmt.Sprintf("and %d more: see the agent's log on node %s", more, e.Node))
+		problems = append(problems, fmt.Sprintf("and %d more: see the agent's log on node %s",
+			more, e.Node))
 	}
+
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.leaderProblems = problems

@@ -137,6 +137,7 @@ func byStage(events []kvstore.Event) (indexes [stages][]int32) {
 		s, _ := stageOf(&events[i])
 		indexes[s] = append(indexes[s], int32(i))
 	}
+
 	type member struct {
 		unit        string
 		rank, index int32

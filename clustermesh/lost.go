@@ -54,7 +54,8 @@ type dataLoss struct {
 
 func newDataLoss(f *Follower) *dataLoss {
 	return &dataLoss{
-		f: f, orphans: map[string]struct{}{}, inherited: map[string]bool{}, byNode: map[string][]string{},
+		f: f, orphans: map[string]struct{}{}, inherited: map[string]bool{},
+		byNode:  map[string][]string{},
 		missing: map[string]bool{},
 	}
 }
@@ -81,9 +82,11 @@ func (l *dataLoss) detect(batch kvstore.Batch) bool {
 			f.scope.info = nil
 		}
 	}
+
 	if !lost && len(l.inherited) == 0 {
 		return false
 	}
+
 	f.Log.Warn("etcd was wiped or restored; keeping missing entries until their owners republish them",
 		"cluster", f.Cluster, "entries", len(f.accepted))
 	clear(f.markers)
@@ -116,9 +119,11 @@ func (l *dataLoss) keep(txn statedb.ReadTxn, key string) {
 			f.changed = true // a rejected node may take its place now
 		}
 	}
+
 	for _, b := range l.clusterBackends(txn, key) {
 		l.byNode[b.Node] = append(l.byNode[b.Node], key)
 	}
+
 	path, isDNS := strings.CutPrefix(key, globaldns.DocumentsPrefix(f.Cluster))
 	if isDNS && !f.scope.local && path != globaldns.NameServerID.Path() {
 		l.dns = append(l.dns, key)
@@ -166,15 +171,18 @@ func (l *dataLoss) makeRoom(txn statedb.WriteTxn, node identity.Node) {
 	if old := f.scope.node(txn, node.Name); old != nil && old.Instance != node.Instance && l.missing[node.Name] {
 		gone = append(gone, node.Name)
 	}
+
 	gone = append(gone, l.missingRivals(txn, node)...)
 	if len(gone) == 0 {
 		return
 	}
+
 	alone := f.scope.channel(txn)
 	alone.Nodes = nil
 	if alone.CheckNode(node) != nil {
 		return
 	}
+
 	for _, name := range gone {
 		l.dropMachine(txn, name, time.Now())
 		if f.listing {
@@ -188,12 +196,14 @@ func (l *dataLoss) missingRivals(txn statedb.ReadTxn, node identity.Node) (names
 	if len(l.missing) == 0 {
 		return nil
 	}
+
 	known := l.f.scope.knownNodes(txn)
 	sameAddress, _ := known.ByAddress(node.Address)
 	rivals := []identity.Node{sameAddress}
 	for _, cidr := range node.Routed() {
 		rivals = slices.AppendSeq(rivals, known.Overlapping(cidr))
 	}
+
 	for _, r := range rivals {
 		if r.Cluster == node.Cluster && r.Name != node.Name && l.missing[r.Name] {
 			names = append(names, r.Name)
@@ -243,6 +253,7 @@ func (l *dataLoss) dropOrphansOf(txn statedb.WriteTxn, node string) {
 			}
 		}
 	}
+
 	delete(l.byNode, node)
 	l.dns = nil
 }
@@ -263,6 +274,7 @@ func (l *dataLoss) expire(now time.Time, connected bool) {
 		l.unusableAt = now
 		return
 	}
+
 	txn := f.writeTxn()
 	defer txn.Abort()
 	expired := now.Sub(l.unusableAt) > orphanLease
@@ -271,6 +283,7 @@ func (l *dataLoss) expire(now time.Time, connected bool) {
 			l.dropMachine(txn, name, now)
 		}
 	}
+
 	rebuilt := !l.rebuiltAt.IsZero() && now.Sub(l.rebuiltAt) > orphanGrace
 	for key := range l.orphans {
 		mark, _ := f.scope.markerOf(key)
@@ -279,6 +292,7 @@ func (l *dataLoss) expire(now time.Time, connected bool) {
 			l.drop(txn, key)
 		}
 	}
+
 	if now.Sub(l.unusableAt) > orphanGrace && now.Sub(l.sweptAt) > orphanGrace/3 {
 		l.dropUnusedIdentities(txn)
 		l.sweptAt = now
@@ -299,12 +313,14 @@ func (l *dataLoss) dropUnusedIdentities(txn statedb.WriteTxn) {
 			unused[f.scope.localIdentity(identity.Number(number))] = key
 		}
 	}
+
 	for row := range f.Tables.Addresses.Prefix(txn, f.Tables.Addresses.ByKey(f.Cluster+"/")) {
 		delete(unused, row.Object.Identity)
 		if len(unused) == 0 {
 			return
 		}
 	}
+
 	for _, key := range unused {
 		l.drop(txn, key)
 	}

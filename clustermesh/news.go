@@ -58,9 +58,11 @@ func (f *Follower) applyGossip(now time.Time) {
 	offered := f.offered
 	f.offered = nil
 	f.mu.Unlock()
+
 	if len(offered) == 0 {
 		return
 	}
+
 	txn := f.writeTxn()
 	defer txn.Abort()
 	for _, n := range offered {
@@ -68,6 +70,7 @@ func (f *Follower) applyGossip(now time.Time) {
 			f.Refusals.AddMessage(f.Cluster, n.Key, fmt.Errorf("via gossip: %w", err))
 		}
 	}
+
 	f.retryWaiting(txn)
 	f.commit(txn)
 	f.report(kvstore.Batch{})
@@ -80,6 +83,7 @@ func (f *Follower) applyUpdate(txn statedb.WriteTxn, n News, now time.Time) erro
 	if known, _ := f.Known(n.Key, n.Version, n.Withdrawn); known || f.versions.isSuperseded(n.Key, n.Version) {
 		return nil
 	}
+
 	if n.Withdrawn {
 		if owner, ok := f.scope.ownerNode(n.Key); ok && owner != n.Node {
 			return fmt.Errorf("node %s tried to withdraw an entry owned by node %s", n.Node, owner)
@@ -96,6 +100,7 @@ func (f *Follower) applyUpdate(txn statedb.WriteTxn, n News, now time.Time) erro
 		}
 		f.put(txn, n.Key, n.Value)
 	}
+
 	f.reportExported(kvstore.Batch{Events: []kvstore.Event{n.event()}})
 	f.versions.addPending(n, now)
 	return nil
@@ -119,6 +124,7 @@ func (n News) check() error {
 	if claim {
 		decode = identity.DecodeClaim
 	}
+
 	if claim || strings.HasPrefix(n.Key, kvstore.Prefix+"addresses/") {
 		a, err := decode(n.Key, n.Value)
 		if err != nil {
@@ -134,6 +140,7 @@ func (n News) check() error {
 		node = cmp.Or(s.Node, n.Node)
 		v = identity.Version{Incarnation: s.Incarnation, Sequence: s.Sequence}
 	}
+
 	if node != n.Node || v != n.Version {
 		return errors.New("the entry's node or version does not match the message")
 	}

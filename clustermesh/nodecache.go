@@ -24,10 +24,12 @@ func (sc *clusterScope) node(txn statedb.ReadTxn, name string) *identity.Node {
 	if node := c.found[name]; node != nil && revision == c.revision {
 		return node
 	}
+
 	row, _, ok := t.Nodes.Get(txn, t.Nodes.ByKey(sc.cfg.Cluster+"/"+name))
 	if !ok {
 		return nil
 	}
+
 	// An uncommitted revision is used again if its transaction aborts.
 	if revision == t.Nodes.Revision(t.DB.ReadTxn()) {
 		if revision != c.revision {

@@ -57,6 +57,7 @@ func NewOwn(cfg OwnConfig) (*Own, error) {
 	if l.Node.Numbered() {
 		l.Node.Ranges = identity.Aliases(nil).Pairs(cfg.Cluster.PodCIDRs)
 	}
+
 	l.follow = table.NewFollow(cfg.Tables, append(l.censusInputs(),
 		table.Each(cfg.Tables.Endpoints, func(read statedb.ReadTxn, ep identity.Endpoint, gone bool) error {
 			return l.syncEndpoint(read, ep, gone, l.dirty)
@@ -89,6 +90,7 @@ func (l *Own) putNode() error {
 	if err := l.publish(txn, identity.ClusterKey, identity.EncodeCluster(l.Cluster), false); err != nil {
 		return err
 	}
+
 	if l.Node.Numbered() {
 		owner := identity.NumberOwner{Node: l.Node.Name, Instance: l.Node.Instance}
 		if err := l.publish(txn, identity.NumberKey(l.Node.Cluster, l.Node.Number), identity.EncodeNumber(owner),
@@ -96,6 +98,7 @@ func (l *Own) putNode() error {
 			return err
 		}
 	}
+
 	if err := l.publish(txn, identity.NodeKey(l.Node.Cluster, l.Node.Name), identity.EncodeNode(l.Node),
 		true); err != nil {
 		return err
@@ -138,6 +141,7 @@ func (l *Own) republish(keys []string) error {
 			return err
 		}
 	}
+
 	txn.Commit()
 	return nil
 }
@@ -162,17 +166,21 @@ func (l *Own) Run(ctx context.Context) error {
 
 // syncEndpoint updates one endpoint's address rows and publications, and marks the
 // affected services as dirty.
-func (l *Own) syncEndpoint(read statedb.ReadTxn, ep identity.Endpoint, gone bool, dirty map[lb.Name]struct{}) error {
+func (l *Own) syncEndpoint(
+	read statedb.ReadTxn, ep identity.Endpoint, gone bool, dirty map[lb.Name]struct{},
+) error {
 	former := l.addresses[ep.ID()]
 	now := validAddresses(ep)
 	if ep.Tentative {
 		now = nil
 	}
+
 	for name, held := range l.slices {
 		if name.Namespace == ep.Namespace && (holdsBackend(held, former) || holdsBackend(held, now)) {
 			dirty[name] = struct{}{}
 		}
 	}
+
 	if !l.Kubernetes {
 		l.markMatching(read, ep, dirty)
 	}
@@ -181,6 +189,7 @@ func (l *Own) syncEndpoint(read statedb.ReadTxn, ep identity.Endpoint, gone bool
 	} else {
 		l.addresses[ep.ID()] = now
 	}
+
 	t := l.Tables
 	txn := t.DB.WriteTxn(t.Addresses, t.Claims, t.Backends, t.Stale, t.Publications)
 	defer txn.Abort()
@@ -194,6 +203,7 @@ func (l *Own) syncEndpoint(read statedb.ReadTxn, ep identity.Endpoint, gone bool
 			return err
 		}
 	}
+
 	if !gone {
 		for _, a := range now {
 			if err := l.publishAddress(txn, ep, a); err != nil {
@@ -201,6 +211,7 @@ func (l *Own) syncEndpoint(read statedb.ReadTxn, ep identity.Endpoint, gone bool
 			}
 		}
 	}
+
 	if err := table.JudgeBackends(txn, t); err != nil {
 		return err
 	}
@@ -237,12 +248,14 @@ func (l *Own) publishAddress(txn statedb.WriteTxn, ep identity.Endpoint, a netip
 		row.Claimed = ep.Claimed
 		return l.publishClaim(txn, row)
 	}
+
 	if old, _, had := t.Addresses.Get(txn, t.Addresses.ByKey(t.Addresses.Key(row))); had {
 		row.Version = old.Object.Version
 		if table.Equal(old.Object, row) {
 			return nil
 		}
 	}
+
 	row.Version = l.nextVersion()
 	if _, err := table.Put(txn, t.Addresses, row, table.Equal); err != nil {
 		return err
@@ -286,17 +299,20 @@ func (l *Own) syncService(read statedb.ReadTxn, name lb.Name) error {
 	if row, _, ok := t.Services.Get(read, t.Services.ByKey(l.Node.Cluster+"/"+name.String())); ok {
 		want = l.slicesOf(read, row.Object)
 	}
+
 	txn := t.DB.WriteTxn(t.Backends, t.Stale, t.Publications)
 	defer txn.Abort()
 	had := map[string]lb.Slice{}
 	for _, slice := range l.slices[name] {
 		had[slice.Slice] = slice
 	}
+
 	for i, slice := range want {
 		delete(had, slice.Slice)
 		if slice.Incarnation != 0 {
 			continue // unchanged
 		}
+
 		version := l.nextVersion()
 		slice.Incarnation = version.Incarnation
 		slice.Sequence = version.Sequence
@@ -306,6 +322,7 @@ func (l *Own) syncService(read statedb.ReadTxn, name lb.Name) error {
 				return err
 			}
 		}
+
 		if slice.OfCluster() {
 			continue
 		}
@@ -313,6 +330,7 @@ func (l *Own) syncService(read statedb.ReadTxn, name lb.Name) error {
 			return err
 		}
 	}
+
 	for _, slice := range had {
 		if err := table.DropSlice(txn, t, slice); err != nil {
 			return err
@@ -321,6 +339,7 @@ func (l *Own) syncService(read statedb.ReadTxn, name lb.Name) error {
 			return err
 		}
 	}
+
 	txn.Commit()
 	if len(want) == 0 {
 		delete(l.slices, name)
@@ -343,7 +362,8 @@ func (l *Own) endpointViews(read statedb.ReadTxn, service lb.Service) []lb.Endpo
 			continue
 		}
 		views = append(views, lb.EndpointView{
-			Addresses: validAddresses(ep), ID: ep.ID(), Labels: ep.Labels, Ready: ep.State == identity.EndpointReady,
+			Addresses: validAddresses(ep), ID: ep.ID(), Labels: ep.Labels,
+			Ready: ep.State == identity.EndpointReady,
 		})
 	}
 	return views
@@ -359,6 +379,7 @@ func (l *Own) repair(keys []string, complete bool) error {
 	for _, key := range keys {
 		stored[key] = struct{}{}
 	}
+
 	for _, row := range sortPublications(statedb.Collect(t.Publications.All(txn))) {
 		if _, ok := stored[row.Object.Key]; !ok && row.Status().Kind == table.Done {
 			if _, _, err := t.Publications.Insert(txn, table.NewRow(row.Object)); err != nil {
@@ -367,13 +388,16 @@ func (l *Own) repair(keys []string, complete bool) error {
 		}
 		delete(stored, row.Object.Key)
 	}
+
 	delete(stored, l.markerKey())
 	if err := l.publishMarker(txn); err != nil {
 		return err
 	}
+
 	if !complete {
 		clear(stored)
 	}
+
 	for _, key := range slices.Sorted(maps.Keys(stored)) {
 		l.Log.Info("removed a stale entry from this node's previous run", "key", key)
 		// Insert and then delete the row, so that the reconciler sees a
@@ -385,6 +409,7 @@ func (l *Own) repair(keys []string, complete bool) error {
 			return err
 		}
 	}
+
 	txn.Commit()
 	return nil
 }
@@ -392,7 +417,9 @@ func (l *Own) repair(keys []string, complete bool) error {
 // sortPublications sorts the cluster entry first, so that nothing else is written to
 // another cluster's etcd, and the node's sync marker last, because it announces
 // that all entries are present.
-func sortPublications(publications []*table.Row[table.Publication]) []*table.Row[table.Publication] {
+func sortPublications(
+	publications []*table.Row[table.Publication],
+) []*table.Row[table.Publication] {
 	slices.SortStableFunc(publications, func(a, b *table.Row[table.Publication]) int {
 		return rankKey(a.Object.Key) - rankKey(b.Object.Key)
 	})

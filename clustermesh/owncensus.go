@@ -91,7 +91,9 @@ func stillListed(departed []identity.Departure, stale []table.StaleBackend) []id
 	for _, s := range stale {
 		listed[identity.DepartureOf(s.Endpoint, s.Address)] = true
 	}
-	return slices.DeleteFunc(slices.Clone(departed), func(d identity.Departure) bool { return !listed[d] })
+	return slices.DeleteFunc(slices.Clone(departed), func(d identity.Departure) bool {
+		return !listed[d]
+	})
 }
 
 func (l *Own) markerKey() string { return identity.SyncedKey(l.Node.Cluster, l.Node.Name) }

@@ -17,6 +17,7 @@ func (sc *clusterScope) locateNode(txn statedb.ReadTxn, n identity.Node) (identi
 	if !sc.cfg.Path.Indirect() {
 		return n, nil
 	}
+
 	n = n.WithPath(sc.cfg.Path)
 	// The datapath translates the real IP to the stand-in per cluster.
 	for row := range sc.cfg.Tables.Nodes.Prefix(txn, sc.cfg.Tables.Nodes.ByKey(sc.cfg.Cluster+"/")) {
@@ -26,6 +27,7 @@ func (sc *clusterScope) locateNode(txn statedb.ReadTxn, n identity.Node) (identi
 				n.NodeName(), n.RealAddress, rival.NodeName())
 		}
 	}
+
 	if at := n.Location(); at.IsValid() && inRanges(sc.cfg.Claims.Ranges(), at) {
 		return n, fmt.Errorf("node entry %s: it would be reached at %s, which is a pod or Service address here: "+
 			"set its node.publicAddress to its public IP",

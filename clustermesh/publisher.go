@@ -49,6 +49,7 @@ func (p *Publisher) Update(ctx context.Context, pub table.Publication) error {
 	if err := available(p.Store); err != nil {
 		return err
 	}
+
 	switch {
 	case pub.Key == identity.ClusterKey:
 		err := p.updateCluster(ctx, pub)
@@ -72,6 +73,7 @@ func (p *Publisher) Update(ctx context.Context, pub table.Publication) error {
 			return err
 		}
 	}
+
 	if pub.Leased {
 		return p.Store.Put(ctx, pub.Key, []byte(pub.Value), kvstore.Leased)
 	}
@@ -122,15 +124,18 @@ func (p *Publisher) updateCluster(ctx context.Context, pub table.Publication) er
 	if !errors.Is(err, kvstore.ErrConflict) {
 		return err
 	}
+
 	held, err := p.Store.Get(ctx, pub.Key)
 	if err != nil {
 		return err
 	}
+
 	info, err := identity.DecodeCluster(pub.Key, held.Value)
 	pub.Value = withStoredRanges(pub.Value, info)
 	if string(held.Value) == pub.Value {
 		return nil
 	}
+
 	if err == nil && p.Assigned && info.Name == p.Node.Cluster {
 		info.ID = p.Node.ClusterID
 	}
@@ -155,6 +160,8 @@ func (p *Publisher) Delete(ctx context.Context, pub table.Publication) error {
 
 // Prune is a no-op. This node's stale keys are found through the watch (see
 // Own.Own), so no second listing is needed.
-func (p *Publisher) Prune(context.Context, iter.Seq[table.Publication], func(identity.ClusterID) bool) error {
+func (p *Publisher) Prune(
+	context.Context, iter.Seq[table.Publication], func(identity.ClusterID) bool,
+) error {
 	return nil
 }

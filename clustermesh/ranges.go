@@ -33,14 +33,17 @@ func (p *Publisher) ensureRange(ctx context.Context, ip netip.Addr) error {
 		if err != nil {
 			return fmt.Errorf("read the cluster's pod CIDRs: %w", err)
 		}
+
 		stored, err := identity.DecodeCluster(held.Key, held.Value)
 		if err != nil {
 			return err
 		}
+
 		if !stored.ByAddress() {
 			return errors.New(
 				"other nodes of the cluster do not have cluster.routeByAddress; use the same setting on all nodes")
 		}
+
 		grown, ok := stored.WithPodAddress(ip)
 		if !ok {
 			return fmt.Errorf(
@@ -50,6 +53,7 @@ func (p *Publisher) ensureRange(ctx context.Context, ip netip.Addr) error {
 		if !slices.Equal(grown.PodCIDRs, stored.PodCIDRs) {
 			err = p.Store.CompareAndSwap(ctx, held.Key, held.Revision, identity.EncodeCluster(grown))
 		}
+
 		if err == nil {
 			p.ranges = grown.PodCIDRs
 		} else if !errors.Is(err, kvstore.ErrConflict) {

@@ -58,25 +58,33 @@ func (sc *clusterScope) checkFree(txn statedb.ReadTxn, ip netip.Addr) error {
 	if !inRanges(sc.real.CIDRs, ip) || !sc.info.ByAddress() {
 		return nil
 	}
+
 	t := sc.cfg.Tables
 	self := sc.cfg.Self.Cluster
 	if node, ok := t.NodeAt(txn, ip); ok {
-		return fmt.Errorf("pod IP %s of cluster %s is the address of node %s", ip, sc.cfg.Cluster, node)
+		return fmt.Errorf("pod IP %s of cluster %s is the address of node %s",
+			ip, sc.cfg.Cluster, node)
 	}
+
 	key := t.Addresses.Key(identity.Address{Cluster: self, Prefix: single(ip)})
 	if _, _, ok := t.Addresses.Get(txn, t.Addresses.ByKey(key)); ok {
-		return fmt.Errorf("pod IP %s of cluster %s is in use in cluster %s", ip, sc.cfg.Cluster, self)
+		return fmt.Errorf("pod IP %s of cluster %s is in use in cluster %s",
+			ip, sc.cfg.Cluster, self)
 	}
+
 	if sc.cfg.StoreAt != nil {
 		if owner, ok := sc.cfg.StoreAt(ip); ok {
-			return fmt.Errorf("pod IP %s of cluster %s is the address of cluster %s's etcd", ip, sc.cfg.Cluster, owner)
+			return fmt.Errorf("pod IP %s of cluster %s is the address of cluster %s's etcd",
+				ip, sc.cfg.Cluster, owner)
 		}
 	}
 	return nil
 }
 
 // putPod writes the address or claim of the pod with a real IP.
-func (sc *clusterScope) putPod(txn statedb.WriteTxn, a identity.Address, real netip.Addr) (err error) {
+func (sc *clusterScope) putPod(
+	txn statedb.WriteTxn, a identity.Address, real netip.Addr,
+) (err error) {
 	for _, a.Prefix = range sc.localAddresses(real) {
 		switch {
 		case !sc.info.ByAddress():
@@ -129,21 +137,25 @@ func (sc *clusterScope) readdressPods(txn statedb.WriteTxn, before addressing) e
 	if sc.info.ByAddress() {
 		rows = t.Claims
 	}
+
 	for _, row := range statedb.Collect(rows.Prefix(txn, rows.ByKey(sc.cfg.Cluster+"/"))) {
 		a := row.Object
 		ip := row.Object.Prefix.Addr()
 		if a.Identity.Reserved() {
 			continue
 		}
+
 		real := before.realAddress(ip)
 		if taken := sc.checkFree(txn, sc.aliases().Local(real)); taken != nil {
 			sc.cfg.Refusals.Add(a.Cluster, identity.ClaimKey(a.Cluster, a.Node, real), taken)
 		}
+
 		var err error
 		usable := inRanges(sc.info.PodCIDRs, real)
 		if usable {
 			err = sc.putPod(txn, a, real)
 		}
+
 		switch {
 		case err != nil, usable && slices.Contains(sc.localAddresses(real), a.Prefix) && sc.checkFree(txn, ip) == nil:
 		case sc.info.ByAddress():
@@ -165,12 +177,14 @@ func (sc *clusterScope) readdressBackends(txn statedb.WriteTxn, before addressin
 		if b.Cluster != sc.cfg.Cluster {
 			continue
 		}
+
 		real := before.realAddress(b.Address)
 		local := sc.aliases().Local(real)
 		usable := inRanges(sc.info.PodCIDRs, real) && sc.checkFree(txn, local) == nil
 		if usable && local == b.Address {
 			continue
 		}
+
 		former = append(former, b)
 		b.Address = local
 		b.Real = real
@@ -181,12 +195,14 @@ func (sc *clusterScope) readdressBackends(txn statedb.WriteTxn, before addressin
 			moved = append(moved, b)
 		}
 	}
+
 	// Additions first, so that no Service is empty in between.
 	for _, b := range moved {
 		if err := table.PutBackend(txn, t, b); err != nil {
 			return err
 		}
 	}
+
 	for _, b := range former {
 		if err := table.RemoveBackend(txn, t, b); err != nil {
 			return err
@@ -207,15 +223,20 @@ func (sc *clusterScope) hasNewNeighbor(txn statedb.ReadTxn) (found bool) {
 	if len(sc.real.CIDRs) == 0 || !sc.info.ByAddress() {
 		return false
 	}
+
 	t := sc.cfg.Tables
-	now := neighbors{ips: map[netip.Addr]bool{}, revisions: [2]statedb.Revision{t.Nodes.Revision(txn)}}
+	now := neighbors{
+		ips: map[netip.Addr]bool{}, revisions: [2]statedb.Revision{t.Nodes.Revision(txn)},
+	}
 	_, _, podsToo := overlap(sc.cfg.Claims.Self().PodCIDRs, sc.real.CIDRs)
 	if podsToo {
 		now.revisions[1] = t.Claims.Revision(txn)
 	}
+
 	if now.revisions == sc.neighbors.revisions {
 		return false
 	}
+
 	add := func(ip netip.Addr) {
 		if inRanges(sc.real.CIDRs, ip) {
 			now.ips[ip], found = true, found || !sc.neighbors.ips[ip]
@@ -225,6 +246,7 @@ func (sc *clusterScope) hasNewNeighbor(txn statedb.ReadTxn) (found bool) {
 		add(row.Object.Address)
 		add(row.Object.OtherAddress)
 	}
+
 	if podsToo {
 		for row := range t.Claims.Prefix(txn, t.Claims.ByKey(sc.cfg.Self.Cluster+"/")) {
 			add(row.Object.Prefix.Addr())
@@ -241,6 +263,7 @@ func (f *Follower) followRealIPs() {
 	if sc.info == nil {
 		return
 	}
+
 	have := sc.addressing()
 	want := f.Claims.addressingOf(f.Cluster)
 	changed := hasRealIPs(have, want) && !have.equal(want)
@@ -248,6 +271,7 @@ func (f *Follower) followRealIPs() {
 	if !changed && !evict {
 		return
 	}
+
 	txn := f.writeTxn()
 	defer txn.Abort()
 	var err error
@@ -263,6 +287,7 @@ func (f *Follower) followRealIPs() {
 	if err != nil {
 		f.Refusals.Add(f.Cluster, identity.ClusterKey, err)
 	}
+
 	f.retryWaiting(txn)
 	f.commit(txn)
 	f.report(kvstore.Batch{})

@@ -77,6 +77,7 @@ func (r *Roster) read() (live []rosterNode, nodesChanged, livenessChanged <-chan
 			down[l.Node] = true
 		}
 	}
+
 	nodes, nodesChanged := t.Nodes.PrefixWatch(txn, t.Nodes.ByKey(prefix))
 	for row := range nodes {
 		n := row.Object
@@ -112,9 +113,11 @@ func (r *Roster) Proxies(peer string) []kvstore.Proxy {
 	for _, n := range *r.live.Load() {
 		all = append(all, ranked{n, xxhash.Sum64String("proxy of " + peer + "\x00" + n.name)})
 	}
+
 	if len(all) < minShared {
 		return nil
 	}
+
 	slices.SortStableFunc(all, func(a, b ranked) int { return cmp.Compare(b.score, a.score) })
 	var proxies []kvstore.Proxy
 	for _, n := range all[:min(len(all), kvstore.MaxProxies)] {

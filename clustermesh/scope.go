@@ -66,6 +66,7 @@ func (sc *clusterScope) checkNoForeignNodes(txn statedb.ReadTxn, info identity.C
 	if sc.cfg.Claims.Self().AliasesAll(info) {
 		return nil // only aliases, and the real IPs that this cluster has accepted, are routed
 	}
+
 	ranges := sc.routedRanges(info)
 	for row := range sc.cfg.Tables.Nodes.All(txn) {
 		node := row.Object
@@ -127,6 +128,7 @@ func (sc *clusterScope) withoutUnknown(txn statedb.ReadTxn, slice *lb.Slice) (ea
 	if !slice.OfCluster() {
 		return nil
 	}
+
 	known := slice.Backends[:0]
 	for _, b := range slice.Backends {
 		if b.Node != "" {
@@ -137,6 +139,7 @@ func (sc *clusterScope) withoutUnknown(txn statedb.ReadTxn, slice *lb.Slice) (ea
 		}
 		known = append(known, b)
 	}
+
 	slice.Backends = known
 	return early
 }

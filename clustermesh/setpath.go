@@ -34,6 +34,7 @@ func (f *Follower) CheckPath(path identity.Path) error {
 	if info == nil {
 		return errors.New("this node has not read the peer's etcd yet")
 	}
+
 	sc := &clusterScope{cfg: &FollowerConfig{
 		Cluster: f.Cluster, ID: f.ID, Path: path, Tables: f.Tables, Claims: f.Claims,
 	}}
@@ -62,7 +63,9 @@ func (sc *clusterScope) isUnproven(txn statedb.ReadTxn, n identity.Node) bool {
 }
 
 // relocateNode returns an accepted node's row on the scope's path.
-func (sc *clusterScope) relocateNode(txn statedb.ReadTxn, old identity.Node) (identity.Node, error) {
+func (sc *clusterScope) relocateNode(
+	txn statedb.ReadTxn, old identity.Node,
+) (identity.Node, error) {
 	n := old
 	n.Path, n.Address, n.RealAddress = "", old.OwnAddress(), netip.Addr{}
 	n.AddressAliased = sc.cfg.Claims.Self().AliasesAll(identity.ClusterInfo{Name: sc.cfg.Cluster}) || n.Numbered()
@@ -70,6 +73,7 @@ func (sc *clusterScope) relocateNode(txn statedb.ReadTxn, old identity.Node) (id
 	if err != nil {
 		return n, err
 	}
+
 	switch {
 	case !n.Path.Indirect():
 		n.FormerAddress = netip.Addr{}
@@ -80,6 +84,7 @@ func (sc *clusterScope) relocateNode(txn statedb.ReadTxn, old identity.Node) (id
 		return n, fmt.Errorf("node %s has the address %s, which is in CIDR %s of cluster %s",
 			n.NodeName(), n.Address, prefix, other)
 	}
+
 	return n, identity.Channel{
 		Cluster: sc.cfg.Cluster, ID: sc.cfg.ID, PodCIDRs: sc.pods, ByAddress: n.Numbered(),
 		Nodes: sc.cfg.Tables.KnownNodes(txn),
@@ -111,7 +116,9 @@ func (f *Follower) expireFormerAddresses(now time.Time) {
 }
 
 // rewriteNodes replaces the rows of the cluster's nodes in one transaction.
-func (f *Follower) rewriteNodes(rewrite func(statedb.ReadTxn, identity.Node) (identity.Node, error)) {
+func (f *Follower) rewriteNodes(
+	rewrite func(statedb.ReadTxn, identity.Node) (identity.Node, error),
+) {
 	txn := f.writeTxn()
 	defer txn.Abort()
 	for _, old := range f.scope.nodes(txn) {

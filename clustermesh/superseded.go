@@ -71,6 +71,7 @@ func (f *Follower) replaceSuperseded(batch kvstore.Batch, open bool) {
 	if open && !batch.Listed {
 		return
 	}
+
 	f.versions.reread.stopListing()
 	marker := identity.SyncedKey(f.Cluster, identity.ServicesMark)
 	if !slices.ContainsFunc(batch.Events, func(ev kvstore.Event) bool {
@@ -78,6 +79,7 @@ func (f *Follower) replaceSuperseded(batch kvstore.Batch, open bool) {
 	}) {
 		return
 	}
+
 	txn := f.writeTxn()
 	defer txn.Abort()
 	keys := f.versions.superseded()
@@ -85,6 +87,7 @@ func (f *Follower) replaceSuperseded(batch kvstore.Batch, open bool) {
 		f.versions.removePending(key)
 		f.delete(txn, key)
 	}
+
 	for _, ev := range batch.Events {
 		if keys[ev.Key] && ev.Kind == kvstore.EventPut {
 			f.put(txn, ev.Key, ev.Value)

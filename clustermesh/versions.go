@@ -73,12 +73,14 @@ type versionTracker struct {
 func (t *versionTracker) known(key string, v identity.Version, withdrawn bool) (known, gone bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	if g, ok := t.tombstones[key]; ok && !v.Newer(g.Version) {
 		return true, true
 	}
 	if p := t.pending[key]; p.restored && !p.withdrawn && p.Version == v {
 		return false, false // gossip must hold it again, to withdraw it if its owner restarts without it
 	}
+
 	held, ok := t.version(t.cfg.Tables.DB.ReadTxn(), key)
 	if withdrawn {
 		return ok && held.Newer(v), false
@@ -92,14 +94,17 @@ func (t *versionTracker) version(txn statedb.ReadTxn, key string) (identity.Vers
 	if v, ok := t.applied[key]; ok {
 		return v, true
 	}
+
 	ip, ok := strings.CutPrefix(key, identity.AddressesPrefix(t.cfg.Cluster))
 	if !ok {
 		return identity.Version{}, false
 	}
+
 	address, err := t.scope.addressKey(ip)
 	if err != nil {
 		return identity.Version{}, false
 	}
+
 	row, _, ok := t.cfg.Tables.Addresses.Get(txn, t.cfg.Tables.Addresses.ByKey(address))
 	if !ok {
 		return identity.Version{}, false
@@ -131,11 +136,13 @@ func (t *versionTracker) remove(key string) {
 func (t *versionTracker) observePut(key string, value []byte) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	p, pending := t.pending[key]
 	g, gone := t.tombstones[key]
 	if !pending && !gone {
 		return true
 	}
+
 	stored, ok := identity.VersionOf(value)
 	if !ok {
 		return true // rejected later, with a reason
@@ -143,12 +150,14 @@ func (t *versionTracker) observePut(key string, value []byte) bool {
 	if pending && p.withdrawn && !stored.Newer(p.Version) {
 		return false
 	}
+
 	if pending && !p.Newer(stored) {
 		t.deletePending(key)
 	} else if p.absent {
 		p.absent = false
 		t.pending[key] = p
 	}
+
 	if gone && stored.Newer(g.Version) {
 		delete(t.tombstones, key)
 	}
@@ -167,11 +176,13 @@ func (t *versionTracker) observeDelete(key string, now time.Time) bool {
 		p.absent = true
 		t.pending[key] = p
 	}
+
 	v, held := t.version(t.cfg.Tables.DB.ReadTxn(), key)
 	t.mu.Unlock()
 	if pending {
 		return false
 	}
+
 	if held {
 		t.addTombstone(key, v, now)
 	}
@@ -201,11 +212,15 @@ func (t *versionTracker) addTombstone(key string, v identity.Version, now time.T
 func (t *versionTracker) expire(now time.Time, upToDate bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	maps.DeleteFunc(t.tombstones, func(_ string, g tombstone) bool { return now.Sub(g.at) > tombstoneTTL })
+
+	maps.DeleteFunc(t.tombstones, func(_ string, g tombstone) bool {
+		return now.Sub(g.at) > tombstoneTTL
+	})
 	if !upToDate {
 		t.behindAt = now
 		return
 	}
+
 	for key, p := range t.pending {
 		electing := t.maySupersede(key) && now.Sub(t.behindAt) < tombstoneTTL
 		if p.withdrawn && !electing && now.Sub(p.at) > orphanGrace {
@@ -248,7 +263,8 @@ func (t *versionTracker) restorePending(key string, value []byte, now time.Time)
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.pending[key] = pendingUpdate{
-		node: saved.Node, Version: saved.Version, withdrawn: saved.Withdrawn, at: now, restored: true,
+		node: saved.Node, Version: saved.Version, withdrawn: saved.Withdrawn, at: now,
+		restored: true,
 	}
 }
 

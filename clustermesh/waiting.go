@@ -95,16 +95,20 @@ func (f *Follower) retryWaiting(txn statedb.WriteTxn) {
 // retryConflicts retries the waiting entries if any cluster's nodes or CIDRs
 // have changed, which may have resolved a conflict.
 func (f *Follower) retryConflicts() {
-	seen := sharedVersion{nodes: f.Tables.Nodes.Revision(f.Tables.DB.ReadTxn()), claims: f.Claims.Changes()}
+	seen := sharedVersion{
+		nodes: f.Tables.Nodes.Revision(f.Tables.DB.ReadTxn()), claims: f.Claims.Changes(),
+	}
 	if seen == f.lastShared && !f.changed {
 		return
 	}
+
 	f.lastShared = seen
 	f.changed = true
 	if len(f.waiting.entries) == 0 {
 		f.changed = false
 		return
 	}
+
 	txn := f.writeTxn()
 	defer txn.Abort()
 	f.retryWaiting(txn)

@@ -29,6 +29,7 @@ func (f *Follower) delete(txn statedb.WriteTxn, key string) {
 	if !held {
 		return
 	}
+
 	parts := strings.Split(strings.TrimPrefix(key, kvstore.Prefix), "/")
 	var err error
 	switch {
@@ -55,7 +56,8 @@ func (f *Follower) delete(txn statedb.WriteTxn, key string) {
 		err = table.Remove(txn, f.Tables.Services, f.Cluster+"/"+parts[2]+"/"+parts[3])
 	case parts[0] == "slices" && len(parts) == 5:
 		err = table.DropSlice(txn, f.Tables, lb.Slice{
-			Cluster: f.Cluster, Service: lb.Name{Namespace: parts[2], Name: parts[3]}, Slice: parts[4],
+			Cluster: f.Cluster, Service: lb.Name{Namespace: parts[2], Name: parts[3]},
+			Slice: parts[4],
 		})
 	case parts[0] == "synced" && len(parts) == 3:
 		delete(f.markers, parts[2])
@@ -80,6 +82,7 @@ func (f *Follower) deleteNode(txn statedb.WriteTxn, node string) error {
 			return err
 		}
 	}
+
 	if err := f.dropCensus(txn, node); err != nil {
 		return err
 	}

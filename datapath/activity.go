@@ -41,6 +41,7 @@ func (r *ActivityReader) Read(f func(netip.Addr, NodeActivity)) error {
 	if prune {
 		r.pruned = time.Now()
 	}
+
 	var cursor ebpf.MapBatchCursor
 	var errs []error
 	for last := false; !last; {

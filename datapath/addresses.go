@@ -40,18 +40,23 @@ func (m *AddressMap) Update(_ context.Context, a identity.Address) error {
 	if err != nil {
 		return err
 	}
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	if err := m.putOtherFamily(a); err != nil {
 		return err
 	}
+
 	key := toPrefixKey(a.Prefix)
 	if err = m.t.put(key, value); err == nil {
 		m.dropInherited(key)
 	}
+
 	if !isFull(err) {
 		return err
 	}
+
 	// Older kernels reject even an update of an existing key in a full trie.
 	if old, ok, _ := m.t.get(key); !ok || uint32(old.PrefixLen) != key.PrefixLen {
 		return err
@@ -64,9 +69,11 @@ func (m *AddressMap) Update(_ context.Context, a identity.Address) error {
 func (m *AddressMap) UpdateAll(addresses iter.Seq[identity.Address]) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	if err := m.findBlackholes(); err != nil {
 		return err
 	}
+
 	m.keys = m.keys[:0]
 	m.values = m.values[:0]
 	for a := range addresses {
@@ -96,8 +103,12 @@ func (m *AddressMap) entry(a identity.Address) (bpfAddress, error) {
 		return bpfAddress{}, fmt.Errorf("address of endpoint %q of cluster %s has no valid prefix",
 			a.Endpoint, a.Cluster)
 	}
+
 	key := toPrefixKey(a.Prefix)
-	value := bpfAddress{Identity: uint32(a.Identity), Owner: uint8(a.ClusterID), PrefixLen: uint8(key.PrefixLen)}
+	value := bpfAddress{
+		Identity: uint32(a.Identity), Owner: uint8(a.ClusterID),
+		PrefixLen: uint8(key.PrefixLen),
+	}
 	switch {
 	case a.Local || a.NodeAddress == m.node:
 		value.Kind = uint8(bpfAddressKindADDRESS_LOCAL)
@@ -170,14 +181,17 @@ func (m *AddressMap) Prune(
 			keep[otherFamilyKey(a.NodeAddress)] = true
 		}
 	}
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	err := m.removeAll(func(k bpfAddressKey, v bpfAddress) bool {
 		return !v.blackhole() && !keep[k] && k.Cluster != askedNodesSpace && synced(identity.ClusterID(v.Owner))
 	})
 	if err != nil {
 		return err
 	}
+
 	for key, owner := range m.inherited {
 		if synced(owner) {
 			m.dropInherited(key)
@@ -221,15 +235,18 @@ func (d *Datapath) SetBlackholes(prefixes []netip.Prefix) error {
 func (m *AddressMap) Hold(owner identity.ClusterID, ip netip.Addr, hold bool) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	if m.held == nil {
 		m.held = map[bpfAddressKey]identity.ClusterID{}
 	}
+
 	key := toPrefixKey(netip.PrefixFrom(ip, ip.BitLen()))
 	if hold {
 		m.held[key] = owner
 	} else if m.held[key] == owner {
 		delete(m.held, key)
 	}
+
 	if taken, err := m.taken(key); taken || err != nil {
 		return err
 	}
@@ -244,7 +261,10 @@ func (m *AddressMap) InheritHold(owner identity.ClusterID, ip netip.Addr) bool {
 
 	key := toPrefixKey(netip.PrefixFrom(ip, ip.BitLen()))
 	value, ok, _ := m.t.get(key)
-	if !ok || uint32(value.PrefixLen) != key.PrefixLen || value.Owner != uint8(owner) || owner == m.owner {
+	// A trie also returns shorter prefixes that contain the IP.
+	exact := ok && uint32(value.PrefixLen) == key.PrefixLen
+	ofPeer := value.Owner == uint8(owner) && owner != m.owner
+	if !exact || !ofPeer {
 		return false
 	}
 	if !value.blackhole() && identity.Number(value.Identity).Reserved() {
@@ -276,6 +296,7 @@ func (m *AddressMap) findBlackholes() (err error) {
 	if m.blackholes != nil {
 		return nil
 	}
+
 	found := map[bpfAddressKey]bool{}
 	others := map[bpfAddressKey]identity.ClusterID{}
 	asked := map[netip.Addr]AskedNode{}
@@ -290,6 +311,7 @@ func (m *AddressMap) findBlackholes() (err error) {
 			found[k] = true
 		}
 	}
+
 	if err == nil {
 		m.blackholes = found
 		m.inherited = others
@@ -301,9 +323,11 @@ func (m *AddressMap) findBlackholes() (err error) {
 func (m *AddressMap) setBlackholes(prefixes []netip.Prefix) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	if err := m.findBlackholes(); err != nil {
 		return err
 	}
+
 	stale := m.blackholes
 	m.blackholes = make(map[bpfAddressKey]bool, len(prefixes))
 	var errs []error
@@ -315,6 +339,7 @@ func (m *AddressMap) setBlackholes(prefixes []netip.Prefix) error {
 			errs = append(errs, err, m.t.put(key, m.blackhole(key)))
 		}
 	}
+
 	for key := range stale {
 		taken, err := m.taken(key)
 		if err == nil && !taken {
@@ -363,7 +388,8 @@ func (m *AddressMap) remove(key bpfAddressKey) error {
 
 func (m *AddressMap) blackhole(key bpfAddressKey) bpfAddress {
 	return bpfAddress{
-		Owner: uint8(m.owner), Kind: uint8(bpfAddressKindADDRESS_BLACKHOLE), PrefixLen: uint8(key.PrefixLen),
+		Owner: uint8(m.owner), Kind: uint8(bpfAddressKindADDRESS_BLACKHOLE),
+		PrefixLen: uint8(key.PrefixLen),
 	}
 }
 

@@ -70,6 +70,7 @@ func send(all []Announcement, build func(Announcement) (ethernet.Frame, error)) 
 	if len(all) == 0 {
 		return nil
 	}
+
 	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
 	if err != nil {
 		return fmt.Errorf("opening a packet socket, which requires CAP_NET_RAW: %w", err)
@@ -89,7 +90,8 @@ func send(all []Announcement, build func(Announcement) (ethernet.Frame, error)) 
 			})
 		}
 		if err != nil {
-			errs = append(errs, fmt.Errorf("sending ARP or NDP for %s on interface %d: %w", a.Address, a.Link, err))
+			errs = append(errs, fmt.Errorf("sending ARP or NDP for %s on interface %d: %w",
+				a.Address, a.Link, err))
 		}
 	}
 	return errors.Join(errs...)
@@ -119,7 +121,9 @@ func (a Announcement) probe() (ethernet.Frame, error) {
 }
 
 func (a Announcement) arpFrom(sender netip.Addr) (ethernet.Frame, error) {
-	frame := ethernet.Frame{Source: a.MAC[:], Destination: ethernet.Broadcast, EtherType: ethernet.EtherTypeARP}
+	frame := ethernet.Frame{
+		Source: a.MAC[:], Destination: ethernet.Broadcast, EtherType: ethernet.EtherTypeARP,
+	}
 	packet, err := arp.NewPacket(arp.OperationRequest, a.MAC[:], sender, make([]byte, len(a.MAC)), a.Address)
 	if err == nil {
 		frame.Payload, err = packet.MarshalBinary()
@@ -132,8 +136,9 @@ func (a Announcement) ndpFrame(from, group netip.Addr, m ndp.Message) (ethernet.
 	message, err := ndp.MarshalMessageChecksum(m, from, group)
 	header := []byte{version, 0, 0, 0, 0, byte(len(message)), unix.IPPROTO_ICMPV6, hopLimit}
 	return ethernet.Frame{
-		Source: a.MAC[:], Destination: append(net.HardwareAddr{0x33, 0x33}, group.AsSlice()[12:]...),
-		EtherType: ethernet.EtherTypeIPv6,
-		Payload:   slices.Concat(header, from.AsSlice(), group.AsSlice(), message),
+		Source:      a.MAC[:],
+		Destination: append(net.HardwareAddr{0x33, 0x33}, group.AsSlice()[12:]...),
+		EtherType:   ethernet.EtherTypeIPv6,
+		Payload:     slices.Concat(header, from.AsSlice(), group.AsSlice(), message),
 	}, err
 }

@@ -39,6 +39,7 @@ func (p *Policies) PutAskedNodes(nodes map[netip.Addr]AskedNode, replace bool) e
 			errs = append(errs, m.putAsked(a, node))
 		}
 	}
+
 	for a := range m.asked {
 		if replace && !nodes[a].Address.IsValid() {
 			errs = append(errs, m.deleteAsked(a))
@@ -66,8 +67,9 @@ func askedNodeKey(a netip.Addr) bpfAddressKey {
 func (m *AddressMap) putAsked(a netip.Addr, node AskedNode) error {
 	key := askedNodeKey(a)
 	entry := bpfAddress{
-		Owner: uint8(m.owner), Kind: uint8(bpfAddressKindADDRESS_REMOTE), PrefixLen: uint8(key.PrefixLen),
-		Tunnel: toIP(node.Address),
+		Owner: uint8(m.owner), Kind: uint8(bpfAddressKindADDRESS_REMOTE),
+		PrefixLen: uint8(key.PrefixLen),
+		Tunnel:    toIP(node.Address),
 	}
 	if node.DeniesEgress {
 		entry.Identity = askedDeniesEgress

@@ -48,7 +48,9 @@ type attacher struct {
 }
 
 func newAttacher(dir, mode string) attacher {
-	return attacher{dir: dir, mode: mode, filters: map[string]filter{}, problems: map[string]string{}}
+	return attacher{
+		dir: dir, mode: mode, filters: map[string]filter{}, problems: map[string]string{},
+	}
 }
 
 // AttachIngress attaches a BPF program that is not part of the datapath to the
@@ -72,6 +74,7 @@ func (a *attacher) device(name string, ifindex int, at hook, prog *ebpf.Program)
 		}
 		a.mode = AttachClsact
 	}
+
 	if err := a.setFilter(name, filter{ifindex, at, prog}); err != nil {
 		return err
 	}
@@ -101,10 +104,12 @@ func (a *attacher) tcx(name string, ifindex int, at hook, prog *ebpf.Program) er
 	if replaced || err != nil {
 		return err
 	}
+
 	attach := ebpf.AttachTCXIngress
 	if at == egress {
 		attach = ebpf.AttachTCXEgress
 	}
+
 	l, err := link.AttachTCX(link.TCXOptions{
 		Interface: ifindex, Program: prog, Attach: attach, Anchor: a.anchor(name, ifindex),
 	})
@@ -120,6 +125,7 @@ func (a *attacher) cgroup(name, path string, attach ebpf.AttachType, prog *ebpf.
 	if err := syscall.Stat(path, &st); err != nil {
 		return fmt.Errorf("cgroup %s: %w", path, err)
 	}
+
 	// A cgroup's ID is the inode of its directory.
 	replaced, err := a.replace(name, prog, func(info *link.Info) bool {
 		return info.Cgroup() != nil && info.Cgroup().CgroupId == st.Ino
@@ -127,6 +133,7 @@ func (a *attacher) cgroup(name, path string, attach ebpf.AttachType, prog *ebpf.
 	if replaced || err != nil {
 		return err
 	}
+
 	l, err := link.AttachCgroup(link.CgroupOptions{Path: path, Attach: attach, Program: prog})
 	if err != nil {
 		return fmt.Errorf("attaching %s to cgroup %s: %w", name, path, err)
@@ -145,12 +152,14 @@ func (a *attacher) namespace(name string, prog *ebpf.Program) error {
 	if err := syscall.Fstat(int(ns.Fd()), &st); err != nil {
 		return fmt.Errorf("stat the network namespace: %w", err)
 	}
+
 	replaced, err := a.replace(name, prog, func(info *link.Info) bool {
 		return info.NetNs() != nil && uint64(info.NetNs().NetnsInode) == st.Ino
 	})
 	if replaced || err != nil {
 		return err
 	}
+
 	l, err := link.AttachNetNs(int(ns.Fd()), prog)
 	if err != nil {
 		return fmt.Errorf("attaching %s to the network namespace: %w", name, err)
@@ -161,7 +170,9 @@ func (a *attacher) namespace(name string, prog *ebpf.Program) error {
 // replace updates the named pinned link to prog, and reports whether the link
 // exists and satisfies inPlace. It removes a link that is attached elsewhere or
 // whose device is gone.
-func (a *attacher) replace(name string, prog *ebpf.Program, inPlace func(*link.Info) bool) (bool, error) {
+func (a *attacher) replace(
+	name string, prog *ebpf.Program, inPlace func(*link.Info) bool,
+) (bool, error) {
 	l, err := link.LoadPinnedLink(a.path(name), nil)
 	if errors.Is(err, fs.ErrNotExist) {
 		return false, nil
@@ -174,11 +185,13 @@ func (a *attacher) replace(name string, prog *ebpf.Program, inPlace func(*link.I
 	if err != nil || !inPlace(info) {
 		return false, a.release(name)
 	}
+
 	if have, err := prog.Info(); err == nil {
 		if id, ok := have.ID(); ok && id == info.Program {
 			return true, nil
 		}
 	}
+
 	if err := l.Update(prog); err != nil {
 		return false, fmt.Errorf("replacing the program of link %s: %w", a.path(name), err)
 	}

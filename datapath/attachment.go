@@ -53,7 +53,8 @@ func attachmentOf(links []nodeLink, served []int, addresses []netip.Addr) *Attac
 			continue
 		}
 		link := Link{
-			Index: attrs.Index, MAC: [6]byte(attrs.HardwareAddr), Running: attrs.RawFlags&unix.IFF_LOWER_UP != 0,
+			Index: attrs.Index, MAC: [6]byte(attrs.HardwareAddr),
+			Running: attrs.RawFlags&unix.IFF_LOWER_UP != 0,
 		}
 		for _, p := range l.addresses {
 			if p.Addr().IsGlobalUnicast() && !p.IsSingleIP() {
@@ -87,8 +88,10 @@ func ListeningPorts() (map[uint16]bool, error) {
 		req.AddRawData(query)
 		sockets, err := req.Execute(unix.NETLINK_INET_DIAG, nl.SOCK_DIAG_BY_FAMILY)
 		if err != nil && !errors.Is(err, netlink.ErrDumpInterrupted) {
-			return nil, fmt.Errorf("listing TCP listeners, which requires CONFIG_INET_TCP_DIAG: %w", err)
+			return nil, fmt.Errorf("listing TCP listeners, which requires CONFIG_INET_TCP_DIAG: %w",
+				err)
 		}
+
 		for _, s := range sockets {
 			if len(s) < diagAddress+size {
 				continue

@@ -22,6 +22,7 @@ func (p *Policies) PutAuthRoles(roles map[identity.Number]AuthRole, replace bool
 	for i := uint32(0); replace && i < authWords; i++ {
 		words[i] = bpfAuthRoles{}
 	}
+
 	for n, role := range roles {
 		i := uint32(n&0xffff) / 64
 		bit := uint64(1) << (n % 64)
@@ -35,6 +36,7 @@ func (p *Policies) PutAuthRoles(roles map[identity.Number]AuthRole, replace bool
 		word.Subjects, word.Peers = withBit(word.Subjects, bit, role.Subject), withBit(word.Peers, bit, role.Peer)
 		words[i] = word
 	}
+
 	var errs []error
 	for i, word := range words {
 		errs = append(errs, t.write(i, word))

@@ -70,7 +70,8 @@ func addShaperFilter(ifindex int, at hook, sel *netlink.TcU32Sel, ifb int) error
 		RedirIndex: ifb,
 	})
 	if err != nil {
-		return fmt.Errorf("add the filter for a pod's bandwidth limit to device %d: %w", ifindex, err)
+		return fmt.Errorf("add the filter for a pod's bandwidth limit to device %d: %w",
+			ifindex, err)
 	}
 	return nil
 }
@@ -94,6 +95,7 @@ func (s tunnelShaper) adopt(ep bpfEndpoint) (flags uint8, err error) {
 	if limits.ingress {
 		flags = uint8(bpfEndpointFlagENDPOINT_SHAPED)
 	}
+
 	if err != nil {
 		return flags, err
 	}
@@ -148,6 +150,7 @@ func (s tunnelShaper) prune(endpoints *table[bpfEndpointKey, bpfEndpoint]) error
 	for _, ep := range endpoints.all(&err) {
 		connected[[2]netlink.TcU32Key(fromMAC(ep.Mac).Keys)] = true
 	}
+
 	if err != nil {
 		return err
 	}

@@ -25,6 +25,7 @@ func mountBPFFS(pinDir string) error {
 	if strings.HasPrefix(at, standardBPFFS+"/") {
 		at = standardBPFFS
 	}
+
 	if err := os.MkdirAll(at, 0o700); err != nil {
 		return fmt.Errorf("create a mount point for the BPF file system: %w", err)
 	}
@@ -33,6 +34,7 @@ func mountBPFFS(pinDir string) error {
 	if err != nil {
 		return fmt.Errorf("check the mount point for the BPF file system: %w", err)
 	}
+
 	if len(entries) > 0 {
 		return fmt.Errorf("%s is not on a BPF file system, and mounting one would hide the files in %s: "+
 			"set bpffs in the configuration to an empty directory", pinDir, at)

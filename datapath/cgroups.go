@@ -67,9 +67,11 @@ func (s *socketAttacher) attach() error {
 		}
 		return s.detachChildren(nil)
 	}
+
 	if attached, err := s.attachChildren(); err != nil && attached == 0 {
 		return err
 	}
+
 	var errs []error
 	for _, h := range slices.Backward(s.hooks) {
 		errs = append(errs, s.attacher.remove(h.name))
@@ -82,6 +84,7 @@ func (s *socketAttacher) attach() error {
 func (s *socketAttacher) attachChildren() (attached int, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	defer func() {
 		s.problems = nil
 		if err != nil {
@@ -92,6 +95,7 @@ func (s *socketAttacher) attachChildren() (attached int, err error) {
 	if err != nil {
 		return 0, err
 	}
+
 	var errs []error
 	now := map[uint64]bool{}
 	for id, path := range paths {
@@ -105,6 +109,7 @@ func (s *socketAttacher) attachChildren() (attached int, err error) {
 		}
 		now[id] = true
 	}
+
 	s.attached = now
 	return len(now), errors.Join(append(errs, s.detachChildren(paths), checkOutside(s.cgroup))...)
 }

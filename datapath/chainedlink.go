@@ -27,11 +27,13 @@ func FindChainedLink(path, name string) (PodLink, error) {
 			"%s in %s is a %s and not a veth: chained mode requires a CNI plugin that creates veth pairs",
 			name, path, inner.Type())
 	}
+
 	host, err := netlink.LinkByIndex(inner.Attrs().ParentIndex)
 	if err != nil || host.Type() != "veth" || host.Attrs().ParentIndex != inner.Attrs().Index ||
 		!peerInNamespace(host, path) {
 		return PodLink{}, fmt.Errorf("the other end of %s in %s is not in the node's network namespace", name, path)
 	}
+
 	link := podLinkOf(host)
 	link.MAC, link.MTU = inner.Attrs().HardwareAddr.String(), inner.Attrs().MTU
 	return link, nil
@@ -68,10 +70,12 @@ func FindPods(wanted []netip.Addr) (map[netip.Addr]PodPlace, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	own, err := os.Readlink("/proc/thread-self/ns/net")
 	if err != nil {
 		return nil, fmt.Errorf("finding pods' interfaces: %w", err)
 	}
+
 	found := map[netip.Addr]PodPlace{}
 	seen := map[string]bool{own: true}
 	for _, path := range paths {
@@ -110,6 +114,7 @@ func addressesIn(path string) map[netip.Addr]string {
 	if err != nil {
 		return nil
 	}
+
 	found := map[netip.Addr]string{}
 	for _, link := range links {
 		addresses, err := Dump(func() ([]netlink.Addr, error) { return pod.AddrList(link, netlink.FAMILY_ALL) })

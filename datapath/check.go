@@ -46,6 +46,7 @@ func CgroupRoot() (string, error) {
 			return fields[4], nil
 		}
 	}
+
 	return "", errors.New(
 		"no cgroup v2 hierarchy is mounted: mount one with \"mount -t cgroup2 none /sys/fs/cgroup/unified\"")
 }
@@ -56,6 +57,7 @@ func checkCapabilities() error {
 	if err != nil {
 		return fmt.Errorf("reading this process's capabilities: %w", err)
 	}
+
 	for line := range strings.Lines(string(status)) {
 		if hex, ok := strings.CutPrefix(line, "CapEff:"); ok {
 			caps, err := strconv.ParseUint(strings.TrimSpace(hex), 16, 64)

@@ -66,6 +66,7 @@ func rejectsTunnelKey(size int16) bool {
 	for offset := -size; offset < 0; offset += 4 {
 		code = append(code, asm.StoreImm(asm.RFP, offset, 0, asm.Word))
 	}
+
 	program, err := ebpf.NewProgram(&ebpf.ProgramSpec{Type: ebpf.SchedCLS, Instructions: append(code,
 		asm.Mov.Reg(asm.R2, asm.RFP), asm.Add.Imm(asm.R2, -int32(size)),
 		asm.Mov.Imm(asm.R3, int32(size)), asm.Mov.Imm(asm.R4, 0),

@@ -58,6 +58,7 @@ func choosePosition(name string, filters []netlink.Filter) filterPosition {
 	if strings.HasPrefix(name, interceptPrefix) { // follows our other filters; see anchor
 		return filterPosition{filterPriority + 1, 0xcd05}
 	}
+
 	first, second, late := filterPositions(name)
 	others := false
 	for _, f := range filters {
@@ -91,16 +92,21 @@ func setFilter(name string, ifindex int, at hook, prog *ebpf.Program) error {
 	if err != nil {
 		return err
 	}
+
 	place := choosePosition(name, filters)
 	attrs := netlink.FilterAttrs{
 		LinkIndex: ifindex, Parent: at.parent(), Priority: place.priority, Handle: place.handle,
 		Protocol: unix.ETH_P_ALL,
 	}
-	ours := &netlink.BpfFilter{FilterAttrs: attrs, Fd: prog.FD(), Name: filterName(name), DirectAction: true}
+	ours := &netlink.BpfFilter{
+		FilterAttrs: attrs, Fd: prog.FD(), Name: filterName(name), DirectAction: true,
+	}
 	if err := netlink.FilterReplace(ours); err != nil {
 		return fmt.Errorf("attaching %s to device %d as a filter: %w", name, ifindex, err)
 	}
-	return removeFilters(filters, func(f netlink.Filter) bool { return isNamed(f, name) && positionOf(f) != place })
+	return removeFilters(filters, func(f netlink.Filter) bool {
+		return isNamed(f, name) && positionOf(f) != place
+	})
 }
 
 // removeFilter removes our named filter from the device, if it exists.
@@ -152,7 +158,8 @@ func removeFilters(filters []netlink.Filter, unwanted func(netlink.Filter) bool)
 		}
 		err := netlink.FilterDel(f)
 		if err != nil && !errors.Is(err, unix.ENOENT) && !errors.Is(err, unix.EINVAL) && !errors.Is(err, unix.ENODEV) {
-			errs = append(errs, fmt.Errorf("removing the filter of device %d: %w", f.Attrs().LinkIndex, err))
+			errs = append(errs, fmt.Errorf("removing the filter of device %d: %w",
+				f.Attrs().LinkIndex, err))
 		}
 	}
 	return errors.Join(errs...)

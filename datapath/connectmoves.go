@@ -40,7 +40,8 @@ func (m *Maps) ListConnectMoves() (all map[lb.FrontendKey]ConnectMoves, err erro
 	for k, v := range m.moveCounts.all(&err) {
 		key := lb.FrontendKey{Address: k.Address.addr(), Port: toBE16(k.Port), Protocol: l4.TCP}
 		all[key] = ConnectMoves{
-			Refused: v.Moves[bpfFailureCauseFAILURE_REFUSED], Silent: v.Moves[bpfFailureCauseFAILURE_SILENT],
+			Refused: v.Moves[bpfFailureCauseFAILURE_REFUSED],
+			Silent:  v.Moves[bpfFailureCauseFAILURE_SILENT],
 		}
 	}
 	return all, err

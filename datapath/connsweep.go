@@ -24,12 +24,14 @@ func (t *connTable) run(r *sweepConnRequest, keys []byte) error {
 	if err != nil {
 		return err
 	}
+
 	packet = append(packet, keys...)
 	response := make([]byte, len(packet))
 	verdict, err := t.sweeper.Run(&ebpf.RunOptions{Data: packet, DataOut: response})
 	if err == nil && verdict != 0 {
 		err = errors.New("the program rejected the request")
 	}
+
 	if err != nil {
 		return fmt.Errorf("sweep the table of %s: %w", t.resource, err)
 	}
@@ -45,7 +47,9 @@ func (t *connTable) request(job sweepConnJob, later time.Duration) *sweepConnReq
 
 // sweep frees the slots of ended connections in a range, and returns the numbers
 // of open connections and of all that remain.
-func (t *connTable) sweep(r *sweepConnRequest, segment int, from, to uint32) (open, kept uint32, err error) {
+func (t *connTable) sweep(
+	r *sweepConnRequest, segment int, from, to uint32,
+) (open, kept uint32, err error) {
 	r.Ledger = t.ledger(segment)
 	r.Open = 0
 	r.Kept = 0

@@ -84,7 +84,10 @@ type connTable struct {
 }
 
 func newConnTables(pinDir string, spec *ebpf.CollectionSpec, limit int) (*connTables, error) {
-	c := &connTables{dir: filepath.Join(pinDir, connDir), limit: uint32(limit), shared: map[string]*ebpf.Map{}}
+	c := &connTables{
+		dir: filepath.Join(pinDir, connDir), limit: uint32(limit),
+		shared: map[string]*ebpf.Map{},
+	}
 	// An unprivileged proxy opens extensions through this directory; see connEntries.
 	err := errors.Join(os.MkdirAll(c.dir, 0o700), os.Chmod(c.dir, 0o711))
 	if err == nil {
@@ -93,9 +96,11 @@ func newConnTables(pinDir string, spec *ebpf.CollectionSpec, limit int) (*connTa
 	if err == nil {
 		err = c.unpinUnknown()
 	}
+
 	if err != nil {
 		return nil, errors.Join(err, c.Close())
 	}
+
 	c.ledgers = c.shared[bpfMapConnLedgers]
 	c.holders = c.shared[bpfMapConnHolders]
 	c.rejections = c.shared[bpfMapConnRejections]
@@ -155,7 +160,9 @@ func (c *connTables) Close() error {
 
 // find returns a table with the segments that it has in the kernel.
 func (c *connTables) find(id sweepConnTable) *connTable {
-	t := &connTable{connKind: connKinds[id], all: c, id: id, outer: c.shared[connKinds[id].extensions]}
+	t := &connTable{
+		connKind: connKinds[id], all: c, id: id, outer: c.shared[connKinds[id].extensions],
+	}
 	var mapID uint32
 	for t.segments < connSegments && c.ledgers.Lookup(t.ledger(t.segments), &mapID) == nil {
 		t.segments++
@@ -168,16 +175,19 @@ func (c *connTables) use(id sweepConnTable, first *ebpf.Map, sweeper *ebpf.Progr
 	if c.tables[id].Load() != nil {
 		return nil
 	}
+
 	cpus, err := ebpf.PossibleCPU()
 	if err != nil {
 		return err
 	}
+
 	t := c.find(id)
 	t.first, t.sweeper, t.started = first, sweeper, uptime()
 	t.sizes = sizeSegments(first.MaxEntries(), t.entries, uint32(cpus))
 	if t.segments == 0 {
 		err = t.begin()
 	}
+
 	rejections, countErr := t.countRejections()
 	t.usage.Store(&connUsage{connRejections: rejections})
 	if err = errors.Join(err, countErr, t.writeLimits()); err != nil {
@@ -231,14 +241,17 @@ func (t *connTable) grow() error {
 			return err
 		}
 	}
+
 	// A discarded ledger leaves its counts behind.
 	holders := make([]uint32, t.all.holders.MaxEntries()/t.all.ledgers.MaxEntries())
 	for i := range holders {
 		holders[i] = t.ledger(segment)*uint32(len(holders)) + uint32(i)
 	}
+
 	if _, err := t.all.holders.BatchUpdate(holders, make([]bpfConnHolder, len(holders)), nil); err != nil {
 		return err
 	}
+
 	spec := t.all.ledgerSpec.Copy()
 	spec.MaxEntries = t.sizes[segment]
 	ledger, err := ebpf.NewMap(spec)
@@ -258,7 +271,8 @@ func (t *connTable) addExtension(segment int) error {
 	name := extensionName(t.extensions, segment)
 	extension, err := t.all.pin(&ebpf.MapSpec{
 		Name: name, Type: ebpf.Hash, Flags: unix.BPF_F_NO_PREALLOC,
-		KeySize: t.first.KeySize(), ValueSize: t.first.ValueSize(), MaxEntries: t.sizes[segment]*t.entries + spare,
+		KeySize: t.first.KeySize(), ValueSize: t.first.ValueSize(),
+		MaxEntries: t.sizes[segment]*t.entries + spare,
 	})
 	if err != nil {
 		return err
@@ -273,11 +287,13 @@ func (t *connTable) shrink() error {
 	if err := errors.Join(t.all.limits.put(t.ledger(segment), 0), t.all.ledgers.Delete(t.ledger(segment))); err != nil {
 		return err
 	}
+
 	t.segments = segment
 	t.draining = false
 	if segment == 0 {
 		return nil
 	}
+
 	err := os.Remove(filepath.Join(t.all.dir, extensionName(t.extensions, segment)))
 	if errors.Is(err, fs.ErrNotExist) {
 		err = nil

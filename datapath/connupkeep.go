@@ -102,6 +102,7 @@ func (t *connTable) upkeep() error {
 		}
 		t.nextAdoption = uptime() + min(max(2*(now-t.started), minAdoptionInterval), maxAdoptionInterval)
 	}
+
 	rejections, err := t.countRejections()
 	interval := min(max(200*t.sweepCost, minSweepInterval), maxSweepInterval)
 	if rejections != t.usage.Load().connRejections {
@@ -118,12 +119,15 @@ func (t *connTable) countRejections() (r connRejections, _ error) {
 	if err := t.all.rejections.Lookup(uint32(t.id), &perCPU); err != nil {
 		return r, fmt.Errorf("count the rejected %s: %w", t.resource, err)
 	}
+
 	for _, n := range perCPU {
 		r.slots += n
 	}
+
 	if t.id != sweepConnTableCONN_NAT {
 		return r, nil
 	}
+
 	for direction := range directions {
 		drops, err := sumDrops(t.all.drops, uint32(bpfDropReasonDROP_NO_NAT_PORT)*2+uint32(direction))
 		if err != nil {
@@ -146,9 +150,11 @@ func (t *connTable) sweepAll(later time.Duration) (err error) {
 		open[i], kept[i], err = t.sweep(r, i, 0, t.sizes[i])
 		usage.open += open[i]
 	}
+
 	if err != nil {
 		return err
 	}
+
 	usage.peaks = r.Peaks
 	usage.extended = usage.open - open[0]
 	t.usage.Store(&usage)
@@ -171,9 +177,11 @@ func (t *connTable) growIfFilling() error {
 	if t.draining {
 		last--
 	}
+
 	if t.limit(last+1) == 0 {
 		return nil
 	}
+
 	open, _, err := t.sweep(t.request(sweepConnJobCONN_SWEEP, 0), last, t.sizes[last]-growthSample, t.sizes[last])
 	if err != nil || open < growthSample/4 {
 		return err
@@ -181,7 +189,8 @@ func (t *connTable) growIfFilling() error {
 	if t.draining {
 		t.draining = false
 	} else if err := t.grow(); err != nil {
-		return fmt.Errorf("enlarge the table of %s; check the agent's memory limit: %w", t.resource, err)
+		return fmt.Errorf("enlarge the table of %s; check the agent's memory limit: %w",
+			t.resource, err)
 	}
 	return t.writeLimits()
 }

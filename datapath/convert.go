@@ -35,7 +35,9 @@ func toPrefixKey(p netip.Prefix) bpfAddressKey {
 	if p.Addr().Is4() {
 		bits += 96
 	}
-	return bpfAddressKey{PrefixLen: uint32(keyPrefixBits + bits), Cluster: addressSpace, Address: toIP(p.Addr())}
+	return bpfAddressKey{
+		PrefixLen: uint32(keyPrefixBits + bits), Cluster: addressSpace, Address: toIP(p.Addr()),
+	}
 }
 
 func (k bpfAddressKey) prefix() netip.Prefix {

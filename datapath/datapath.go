@@ -191,16 +191,19 @@ func Load(cfg Config) (*Datapath, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, err
 	}
+
 	mode := AttachTCX
 	if cfg.ForceClsact {
 		mode = AttachClsact
 	}
+
 	d := &Datapath{log: cfg.Log, attacher: newAttacher(filepath.Join(cfg.PinDir, "links"), mode)}
 	d.besideCilium = cfg.BesideCilium
 	d.policies = &Policies{d: d, pinDir: cfg.PinDir}
 	if d.log == nil {
 		d.log = slog.New(slog.DiscardHandler)
 	}
+
 	if err := mountBPFFS(cfg.PinDir); err != nil {
 		return nil, err
 	}
@@ -218,17 +221,21 @@ func (cfg *Config) validate() error {
 	case cfg.ClusterID == 0:
 		return errors.New("the datapath needs a cluster ID")
 	case !cfg.NodeAddress.IsValid() || cfg.NodeAddress.IsUnspecified():
-		return fmt.Errorf("the datapath needs the node's address on the underlay, not %q", cfg.NodeAddress)
+		return fmt.Errorf("the datapath needs the node's address on the underlay, not %q",
+			cfg.NodeAddress)
 	case isUnspecified(cfg.NodeOther):
 		return fmt.Errorf("invalid node address in the other IP family: %s", cfg.NodeOther)
 	case isUnspecified(cfg.PodSide) || isUnspecified(cfg.PodSideOther):
-		return fmt.Errorf("invalid node addresses in the pod network: %s and %s", cfg.PodSide, cfg.PodSideOther)
+		return fmt.Errorf("invalid node addresses in the pod network: %s and %s",
+			cfg.PodSide, cfg.PodSideOther)
 	case cfg.UnderlayIndex < 0 || (cfg.UnderlayIndex == cfg.VXLANIndex && cfg.VXLANIndex != 0):
-		return fmt.Errorf("interface index %d is not that of the underlay interface", cfg.UnderlayIndex)
+		return fmt.Errorf("interface index %d is not that of the underlay interface",
+			cfg.UnderlayIndex)
 	case cfg.VXLANIndex <= 0:
 		return errors.New("the datapath needs the VXLAN device's interface index")
 	case cfg.PodMTU < 576 || cfg.PodMTU > math.MaxUint16:
-		return fmt.Errorf("pod MTU %d is not between the IPv4 minimum of 576 and %d", cfg.PodMTU, math.MaxUint16)
+		return fmt.Errorf("pod MTU %d is not between the IPv4 minimum of 576 and %d",
+			cfg.PodMTU, math.MaxUint16)
 	}
 	return nil
 }
@@ -240,26 +247,33 @@ func (d *Datapath) load(cfg Config) error {
 	if err != nil {
 		return err
 	}
+
 	addLazySpecs(spec)
 	if d.conns, err = newConnTables(cfg.PinDir, spec, cfg.connectionLimit()); err != nil {
 		return err
 	}
+
 	maps, err := loadMaps(spec, cfg, d.conns.shared, d.log)
 	if err != nil {
 		return err
 	}
+
 	d.Maps, d.origin = newMaps(maps), readOrigin(maps)
 	d.nat.dir = d.conns.dir
 	d.nat.extensions = bpfMapConnMoreNat
 	if err := d.adoptLazy(cfg.PinDir, spec); err != nil {
 		return err
 	}
+
 	d.node, d.podSide = cfg.NodeAddress.Unmap(), cfg.PodSide.Unmap()
 	d.isChained, d.podSideOther = cfg.Chained, cfg.PodSideOther.Unmap()
 	d.tunnel = cfg.VXLANIndex
 	d.podMTU = cfg.PodMTU
 	d.cgroup = cfg.CgroupPath
 	d.echoAnswers = maps.EchoAnswers
+
+	// Pinned maps keep forwarding between agents. Read back what they hold, so that only
+	// differences are written.
 	if d.balancer, err = newBalancer(d.Maps); err != nil {
 		return fmt.Errorf("adopt the previous agent's services: %w", err)
 	}
@@ -269,22 +283,28 @@ func (d *Datapath) load(cfg Config) error {
 	if err := d.restoreSettings(); err != nil {
 		return fmt.Errorf("adopt the previous agent's settings: %w", err)
 	}
+
 	d.tunnels = newTunnelMap(d.Maps, d.node, cfg.PodMTU)
 	d.tunnels.handover.m, d.tunnels.unreserved = maps.HandoverStage, d.lossCounter(bpfMapLossLOSS_RESERVED_PORTS)
 	d.addresses = &AddressMap{t: &d.Maps.addresses, node: d.node, owner: cfg.ClusterID}
 	d.endpoints = &EndpointMap{
-		t: &d.Maps.endpoints, former: &d.Maps.former, owner: cfg.ClusterID, attach: d.admitPod, detach: d.detachPod,
-		hasPolicy: d.policies.hasSubject, connected: d.tracker.rememberPod, attachInside: d.attachInside,
-		sidecars: namespaceSet{t: &d.Maps.sidecars}, podLinks: namespaceSet{t: &d.Maps.podLinks},
+		t: &d.Maps.endpoints, former: &d.Maps.former, owner: cfg.ClusterID, attach: d.admitPod,
+		detach:    d.detachPod,
+		hasPolicy: d.policies.hasSubject, connected: d.tracker.rememberPod,
+		attachInside: d.attachInside,
+		sidecars:     namespaceSet{t: &d.Maps.sidecars}, podLinks: namespaceSet{t: &d.Maps.podLinks},
 	}
 	d.endpoints.chained = cfg.Chained
-	d.endpoints.shaper = tunnelShaper{tunnel: cfg.VXLANIndex, settings: &d.settings, chained: cfg.Chained}
+	d.endpoints.shaper = tunnelShaper{
+		tunnel: cfg.VXLANIndex, settings: &d.settings, chained: cfg.Chained,
+	}
 	if err := errors.Join(d.endpoints.sidecars.restore(), d.endpoints.podLinks.restore()); err != nil {
 		return err
 	}
 	if err := d.loadPrograms(cfg, maps); err != nil {
 		return err
 	}
+
 	d.sockets = &socketAttacher{
 		attacher: &d.attacher, hooks: socketHooks(&d.socket, &d.timeouts),
 		cgroup: cfg.CgroupPath, perChild: cfg.ChildCgroups,
@@ -293,7 +313,9 @@ func (d *Datapath) load(cfg Config) error {
 }
 
 // loadMaps opens the pinned maps, and creates any that are missing.
-func loadMaps(spec *ebpf.CollectionSpec, cfg Config, conns map[string]*ebpf.Map, log *slog.Logger) (*bpfMaps, error) {
+func loadMaps(
+	spec *ebpf.CollectionSpec, cfg Config, conns map[string]*ebpf.Map, log *slog.Logger,
+) (*bpfMaps, error) {
 	pinDir := cfg.PinDir
 	sizeLRUs(spec, cfg.cpuCount())
 	if cfg.Masquerade == nil {
@@ -302,6 +324,7 @@ func loadMaps(spec *ebpf.CollectionSpec, cfg Config, conns map[string]*ebpf.Map,
 	if !cfg.NativeRouting {
 		disableNative(spec, pinDir)
 	}
+
 	err := errors.Join(
 		configureFlows(spec, !cfg.DisableFlows), unpinIfDifferent(spec, pinDir, flowMaps),
 		unpinIfDifferent(spec, pinDir, []string{bpfMapFlowDatagrams}), unpinIfDifferent(spec, pinDir, nativeMaps),
@@ -312,6 +335,7 @@ func loadMaps(spec *ebpf.CollectionSpec, cfg Config, conns map[string]*ebpf.Map,
 	if err != nil {
 		return nil, err
 	}
+
 	var maps bpfMaps
 	err = spec.LoadAndAssign(&maps, &ebpf.CollectionOptions{
 		Maps: ebpf.MapOptions{PinPath: pinDir}, MapReplacements: conns,
@@ -322,11 +346,16 @@ func loadMaps(spec *ebpf.CollectionSpec, cfg Config, conns map[string]*ebpf.Map,
 	if err != nil {
 		return nil, fmt.Errorf("create the maps in %s: %w", pinDir, err)
 	}
+
+	// The kernel compares only types and sizes, so the layout's version covers what the
+	// bytes mean. A new map has version 0.
 	layout := table[uint32, uint32]{m: maps.Layout}
 	version, _, err := layout.get(0)
 	if err == nil && version != 0 && version != layoutVersion {
-		err = errIncompatible(pinDir, fmt.Errorf("they have layout %d, this version has %d", version, layoutVersion))
+		err = errIncompatible(pinDir, fmt.Errorf("they have layout %d, this version has %d",
+			version, layoutVersion))
 	}
+
 	if err == nil {
 		err = errors.Join(
 			layout.put(0, layoutVersion), enlarge(&maps.Flows, pinDir, bpfMapFlows, cfg.cpuCount()),
@@ -334,6 +363,7 @@ func loadMaps(spec *ebpf.CollectionSpec, cfg Config, conns map[string]*ebpf.Map,
 			enlarge(&maps.UdpShares, pinDir, bpfMapUdpShares, cfg.cpuCount()),
 		)
 	}
+
 	if err != nil {
 		return nil, errors.Join(err, maps.Close())
 	}
@@ -351,10 +381,13 @@ func (d *Datapath) loadPrograms(cfg Config, maps *bpfMaps) error {
 	if err := d.ports.follow(); err != nil {
 		return err
 	}
+
 	namespace, err := namespaceCookie()
 	if err != nil {
 		return err
 	}
+
+	// These become the programs' constants. One that is not set stays zero.
 	variables := map[string]any{
 		"node_namespace": namespace,
 		"gateway_uid":    uint32(routing.ProxyUID),
@@ -393,16 +426,19 @@ func (d *Datapath) loadPrograms(cfg Config, maps *bpfMaps) error {
 	if cfg.NoTransit {
 		variables["no_transit"] = uint8(1)
 	}
+
 	if err := d.configureMasquerade(cfg, maps, variables); err != nil {
 		return err
 	}
 	if err := d.native.configure(cfg, maps, variables); err != nil {
 		return err
 	}
+
 	l, err := newLoader(cfg, maps, d.conns.shared)
 	if err != nil {
 		return err
 	}
+
 	d.policies.loader = l
 	d.policies.variables = variables
 	d.policies.calls = maps.PolicyPrograms
@@ -411,6 +447,7 @@ func (d *Datapath) loadPrograms(cfg Config, maps *bpfMaps) error {
 		variables["chained_cluster"] = uint8(cfg.ClusterID)
 		pod = func() error { return l.load(&d.chained, _ChainedBytes, variables) }
 	}
+
 	for _, load := range []func() error{
 		func() error { return d.conns.loadNAT(l, variables, d.masqueradeIPs != nil) },
 		func() error { return d.loadGuard(cfg, l) },
@@ -452,6 +489,7 @@ func (d *Datapath) attachAll(cfg Config) error {
 	if err := d.sockets.attach(); err != nil {
 		return err
 	}
+
 	// The pod program reverses the NAT of the underlay's program, so it goes first.
 	return errors.Join(d.reattachPods(), d.policies.reattach(), d.attachOutside(cfg))
 }
@@ -482,6 +520,7 @@ func (d *Datapath) Close() error {
 	if d.balancer != nil {
 		d.balancer.maglevs.stop()
 	}
+
 	errs := []error{d.policies.close()}
 	for _, c := range []interface{ Close() error }{
 		&d.pod, &d.chained, &d.overlay, &d.socket, &d.guard, &d.proxy, &d.outside, &d.tracker.programs,
@@ -490,6 +529,7 @@ func (d *Datapath) Close() error {
 	} {
 		errs = append(errs, c.Close())
 	}
+
 	if d.conns != nil {
 		errs = append(errs, d.conns.Close())
 	}

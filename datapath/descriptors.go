@@ -22,6 +22,7 @@ func visitSockets(process int, inodes map[uint64]bool, visit func(fd int, cookie
 	if err != nil {
 		return nil
 	}
+
 	pidfd, err := unix.PidfdOpen(process, 0)
 	if errors.Is(err, unix.ESRCH) {
 		return nil

@@ -2,6 +2,11 @@
 // reconciles their maps with the desired state. It hides github.com/cilium/ebpf
 // from the rest of Causeway.
 //
+// Start with [Load] in datapath.go. Each map has a type that a reconciler writes:
+// [EndpointMap] for local pods, [AddressMap] for the mesh's addresses, [TunnelMap]
+// for nodes, and [FrontendMap] and [TargetMap] for Services. The files named
+// *_bpfel.go are generated from bpf/, whose headers bpf/lib/README.md describes.
+//
 // The main programs and their attach points are:
 //
 //	bpf/pod.c          tc ingress on the host side of every pod's veth

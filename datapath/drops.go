@@ -98,8 +98,9 @@ func (m *Maps) Drops() ([]Drop, error) {
 			}
 			if sum.Packets != 0 {
 				all = append(all, Drop{
-					Reason: dropReasons[reason], Direction: directions[direction], Packets: sum.Packets,
-					Bytes: sum.Bytes,
+					Reason: dropReasons[reason], Direction: directions[direction],
+					Packets: sum.Packets,
+					Bytes:   sum.Bytes,
 				})
 			}
 		}

@@ -57,7 +57,8 @@ type Echo struct {
 // recover.
 func (d *Datapath) OpenEcho() (*Echo, error) {
 	e := &Echo{
-		podMTU: d.podMTU, answers: make(chan EchoAnswer, answerBufferSize), done: make(chan struct{}), log: d.log,
+		podMTU: d.podMTU, answers: make(chan EchoAnswer, answerBufferSize),
+		done: make(chan struct{}), log: d.log,
 	}
 	if err := e.open(d); err != nil {
 		return nil, errors.Join(fmt.Errorf("set up datapath probes: %w", err), e.release())
@@ -74,11 +75,13 @@ func (e *Echo) open(d *Datapath) (err error) {
 	if e.nodes, err = openEchoSocket(d.node, d.tunnel); err != nil {
 		return err
 	}
+
 	if d.podSide.IsValid() {
 		if e.pods, err = openEchoSocket(d.podSide, d.tunnel); err != nil {
 			return fmt.Errorf("from the pod network address: %w", err)
 		}
 	}
+
 	// Clone the map, because the datapath may be closed first.
 	if e.ring, err = d.echoAnswers.Clone(); err != nil {
 		return err
@@ -86,6 +89,7 @@ func (e *Echo) open(d *Datapath) (err error) {
 	if e.reader, err = ringbuf.NewReader(e.ring); err != nil {
 		return err
 	}
+
 	e.reader.SetDeadline(time.Now())
 	if e.ready, err = pollable(e.ring); err != nil {
 		return fmt.Errorf("polling the probe reply buffer: %w", err)
@@ -160,7 +164,8 @@ func (e *Echo) SendWhole(podSide netip.Addr, nonce uint64, size int, ends EchoEn
 		return fmt.Errorf("probe the datapath at pod network address %q: %w", podSide, err)
 	}
 	if err := e.pods.send(podSide, nonce, size, ends); err != nil {
-		return fmt.Errorf("probe the datapath at pod network address %s with %d bytes: %w", podSide, size, err)
+		return fmt.Errorf("probe the datapath at pod network address %s with %d bytes: %w",
+			podSide, size, err)
 	}
 	return nil
 }
@@ -170,7 +175,8 @@ func (e *Echo) checkPodProbe(podSide netip.Addr, size int) error {
 		return errors.New("this node has no pod network address to probe from: the datapath was loaded without one")
 	}
 	if smallest := e.pods.minSize(); size < smallest || size > e.podMTU {
-		return fmt.Errorf("invalid probe size %d: want 0, or %d to %d (the pod MTU)", size, smallest, e.podMTU)
+		return fmt.Errorf("invalid probe size %d: want 0, or %d to %d (the pod MTU)",
+			size, smallest, e.podMTU)
 	}
 	return e.pods.checkTarget(podSide)
 }
@@ -210,6 +216,7 @@ func (e *Echo) read() {
 			err = e.forward(&record)
 		}
 	}
+
 	if !e.closed.Load() {
 		e.log.Error("can no longer read datapath probe replies", "error", err)
 	}
@@ -222,11 +229,15 @@ func (e *Echo) forward(record *ringbuf.Record) error {
 	} else if err != nil {
 		return err
 	}
+
 	var answer bpfEchoAnswer
 	if _, err := binary.Decode(record.RawSample, binary.NativeEndian, &answer); err != nil {
 		return fmt.Errorf("decode a probe's reply: %w", err)
 	}
-	received := EchoAnswer{Node: netip.AddrFrom16(answer.Node.Bytes).Unmap(), Nonce: answer.Nonce, At: time.Now()}
+
+	received := EchoAnswer{
+		Node: netip.AddrFrom16(answer.Node.Bytes).Unmap(), Nonce: answer.Nonce, At: time.Now(),
+	}
 	select {
 	case e.answers <- received:
 	default:

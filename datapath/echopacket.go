@@ -37,11 +37,14 @@ type EchoEnds struct{ Local, Remote netip.Addr }
 
 // echoRequest builds a request as defined in bpf/lib/echo.h, zero-padded to an
 // IP packet of size bytes. It has the ends if they are set and fit.
-func echoRequest(from netip.AddrPort, to netip.Addr, nonce uint64, size int, ends EchoEnds) ([]byte, error) {
+func echoRequest(
+	from netip.AddrPort, to netip.Addr, nonce uint64, size int, ends EchoEnds,
+) ([]byte, error) {
 	f := echoFamily(to)
 	if size < f.headers+echoMessageSize || size > math.MaxUint16 {
 		return nil, fmt.Errorf("invalid probe size %d", size)
 	}
+
 	message, err := binary.Append(nil, binary.NativeEndian, bpfEchoMessage{
 		Magic: [8]uint8([]byte("causeway")), Type: uint8(bpfEchoTypeECHO_REQUEST),
 		OtherType: uint8(bpfEchoTypeECHO_REPLY), Nonce: nonce,

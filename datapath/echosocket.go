@@ -32,6 +32,7 @@ func openEchoSocket(from netip.Addr, device int) (*echoSocket, error) {
 	if err != nil {
 		return nil, fmt.Errorf("opening a packet socket: %w", err)
 	}
+
 	// Use a random ephemeral port, which selects among the underlay's ECMP paths.
 	s := &echoSocket{
 		from: from, port: uint16(32768 + rand.IntN(28232)), device: device,
@@ -46,7 +47,8 @@ func openEchoSocket(from netip.Addr, device int) (*echoSocket, error) {
 // checkTarget returns an error if the socket cannot probe the address.
 func (s *echoSocket) checkTarget(to netip.Addr) error {
 	if !to.IsValid() || to.Is4() != s.from.Is4() {
-		return fmt.Errorf("it is not an %s address like the source address %s", echoFamily(s.from).name, s.from)
+		return fmt.Errorf("it is not an %s address like the source address %s",
+			echoFamily(s.from).name, s.from)
 	}
 	if to == s.from {
 		return errors.New("that is this node, which has no tunnel to itself")

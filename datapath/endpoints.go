@@ -46,17 +46,21 @@ func (m *EndpointMap) Update(_ context.Context, ep identity.Endpoint) error {
 	if err != nil {
 		return fmt.Errorf("endpoint %s: %w", ep.ID(), err)
 	}
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	if !m.chained {
 		if err := m.attach(ep.IfIndex); err != nil {
 			return fmt.Errorf("endpoint %s: %w", ep.ID(), err)
 		}
 	}
+
 	shaped, err := m.shaper.adopt(value)
 	if err != nil {
 		return fmt.Errorf("endpoint %s: %w", ep.ID(), err)
 	}
+
 	var added []bpfEndpointKey
 	replaced := make(map[uint32]bool)
 	for _, key := range endpointKeys(ep) {
@@ -64,6 +68,8 @@ func (m *EndpointMap) Update(_ context.Context, ep identity.Endpoint) error {
 		if err == nil && old.Ifindex == value.Ifindex && old.Identity != value.Identity {
 			err = m.saveFormerIdentity(old)
 		}
+
+		// The same interface keeps its flags, except the one that the shaper decides.
 		value.Flags = uint8(bpfEndpointFlagENDPOINT_WATCHED)
 		if old.Ifindex == value.Ifindex {
 			value.Flags = old.Flags &^ uint8(bpfEndpointFlagENDPOINT_SHAPED)
@@ -84,7 +90,8 @@ func (m *EndpointMap) Update(_ context.Context, ep identity.Endpoint) error {
 	}
 	if m.chained {
 		if err := m.attach(ep.IfIndex); err != nil {
-			return errors.Join(fmt.Errorf("endpoint %s: %w", ep.ID(), err), m.remove(added, replaced))
+			return errors.Join(fmt.Errorf("endpoint %s: %w",
+				ep.ID(), err), m.remove(added, replaced))
 		}
 	}
 	m.connected(ep)
@@ -119,6 +126,7 @@ func (m *EndpointMap) saveFormerIdentity(old bpfEndpoint) error {
 	if displaced < 0 {
 		displaced = len(former.Identities) - 1
 	}
+
 	copy(former.Identities[1:], former.Identities[:displaced])
 	former.Identities[0] = old.Identity
 	return m.former.write(old.Ifindex, former)
@@ -159,6 +167,7 @@ func (m *EndpointMap) updatePolicyFlag(ep identity.Endpoint) error {
 func (m *EndpointMap) Delete(_ context.Context, ep identity.Endpoint) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	var stale []bpfEndpointKey
 	for _, key := range endpointKeys(ep) {
 		value, ok, err := m.t.get(key)
@@ -169,6 +178,7 @@ func (m *EndpointMap) Delete(_ context.Context, ep identity.Endpoint) error {
 			stale = append(stale, key)
 		}
 	}
+
 	if len(stale) == 0 {
 		return nil
 	}
@@ -185,8 +195,10 @@ func (m *EndpointMap) Prune(
 			keep[key] = true
 		}
 	}
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	var err error
 	var stale []bpfEndpointKey
 	used := make(map[uint32]bool)
@@ -199,6 +211,7 @@ func (m *EndpointMap) Prune(
 		stale = append(stale, k)
 		unused[v.Ifindex] = true
 	}
+
 	// A dual-stack pod may have lost only one of its addresses.
 	maps.DeleteFunc(unused, func(ifindex uint32, _ bool) bool { return used[ifindex] })
 	if err == nil {
@@ -239,10 +252,14 @@ func (m *EndpointMap) entry(ep identity.Endpoint) (value bpfEndpoint, err error)
 	if ep.IfIndex <= 0 {
 		return value, fmt.Errorf("its link %q has no interface index", ep.HostLink)
 	}
-	value = bpfEndpoint{Ifindex: uint32(ep.IfIndex), Identity: uint32(ep.Identity), Owner: uint8(m.owner)}
+
+	value = bpfEndpoint{
+		Ifindex: uint32(ep.IfIndex), Identity: uint32(ep.Identity), Owner: uint8(m.owner),
+	}
 	if l, err := netlink.LinkByIndex(ep.IfIndex); err == nil && l.Attrs().NetNsID < math.MaxUint16 {
 		value.Netns = uint16(l.Attrs().NetNsID + 1)
 	}
+
 	if value.Mac, err = toMAC(ep.MAC); err != nil {
 		return value, err
 	}

@@ -75,7 +75,8 @@ func (a *attacher) setFilter(name string, f filter) error {
 }
 
 func missingFilter(ifindex int, cause error) string {
-	return fmt.Sprintf("Causeway's BPF program on interface %d may be missing or not first: %v", ifindex, cause)
+	return fmt.Sprintf("Causeway's BPF program on interface %d may be missing or not first: %v",
+		ifindex, cause)
 }
 
 // removeFilter removes our filter from a device and stops restoring it.
@@ -107,24 +108,29 @@ func (a *attacher) restoreFilters(restored func(link, neighbour string)) {
 func (a *attacher) restoreFilter(name string, restored func(link, neighbour string)) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+
 	f, ok := a.filters[name]
 	if !ok { // removed concurrently
 		return
 	}
+
 	filters, err := listFilters(f.ifindex, f.at)
 	there, before := locateFilter(name, filters)
 	if err == nil && there && before == nil {
 		delete(a.problems, name)
 		return
 	}
+
 	link, linkErr := netlink.LinkByIndex(f.ifindex)
 	if isLinkNotFound(linkErr) {
 		a.forget(name)
 		return
 	}
+
 	if err == nil {
 		err = linkErr
 	}
+
 	if late := there && before != nil && choosePosition(name, filters).priority != filterPriority; err == nil && !late {
 		if err = setFilter(name, f.ifindex, f.at, f.prog); err == nil {
 			restored(link.Attrs().Name, filterOwner(before))
@@ -132,6 +138,7 @@ func (a *attacher) restoreFilter(name string, restored func(link, neighbour stri
 			_, before = locateFilter(name, filters)
 		}
 	}
+
 	switch {
 	case err != nil:
 		a.problems[name] = missingFilter(f.ifindex, err)

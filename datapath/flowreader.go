@@ -39,7 +39,9 @@ const (
 // batch, because the ring was full, a rate limit applied, or a connection was
 // evicted from the table. A slow deliver loses events, and never delays packets.
 // The counts of a lost event are added to the connection's next one.
-func (d *Datapath) ReadFlows(ctx context.Context, deliver func(events []FlowEvent, lost uint64)) error {
+func (d *Datapath) ReadFlows(
+	ctx context.Context, deliver func(events []FlowEvent, lost uint64),
+) error {
 	r, err := d.tracker.newReader(deliver)
 	if err != nil {
 		return err
@@ -57,12 +59,14 @@ func (d *Datapath) ReadFlows(ctx context.Context, deliver func(events []FlowEven
 		if r.ring.AvailableBytes() > r.ring.BufferSize()/8 {
 			pause = flowBusyPoll
 		}
+
 		timer.Reset(pause)
 		if now := uptime(); now-swept >= sweepInterval {
 			swept, err = now, r.sweep(now)
 		} else {
 			err = r.drain()
 		}
+
 		if err != nil {
 			return err
 		}
@@ -88,11 +92,13 @@ func (t *tracker) newReader(deliver func([]FlowEvent, uint64)) (*flowReader, err
 	if t.reading.Swap(true) {
 		return nil, errors.New("flow events already have a reader")
 	}
+
 	ring, err := ringbuf.NewReader(t.events)
 	if err != nil {
 		t.reading.Store(false)
 		return nil, fmt.Errorf("open the ring of flow events: %w", err)
 	}
+
 	ring.SetDeadline(time.Unix(1, 0)) // never blocks
 	return &flowReader{
 		tracker: t, ring: ring, deliver: deliver,
@@ -112,6 +118,7 @@ func (r *flowReader) drain() error {
 	if err != nil {
 		return err
 	}
+
 	r.pending = r.pending + lost - r.lost
 	r.lost = lost
 	boot := time.Now().Add(-uptime()).Round(0)
@@ -130,6 +137,7 @@ func (r *flowReader) drain() error {
 			r.flush()
 		}
 	}
+
 	r.flush()
 	return nil
 }
@@ -151,6 +159,7 @@ func (r *flowReader) add(sample []byte, boot time.Time) {
 		r.pending++
 		return
 	}
+
 	copy(unsafe.Slice((*byte)(unsafe.Pointer(&raw)), size), sample)
 	r.batch = append(r.batch, raw.decode(boot))
 	switch e := &r.batch[len(r.batch)-1]; e.Kind {
@@ -171,6 +180,7 @@ func (r *flowReader) sweep(now time.Duration) error {
 	if err != nil {
 		return err
 	}
+
 	// A pass stops when the ring is half full. The limit is for a ring that packets
 	// keep full; the next sweep continues.
 	result := trackerFlowSweep{Unfinished: 1}
@@ -183,10 +193,12 @@ func (r *flowReader) sweep(now time.Duration) error {
 			return fmt.Errorf("sweep the table of flows: %w", err)
 		}
 	}
+
 	ended, err := r.count(bpfFlowCounterCOUNTER_ENDED)
 	if err != nil {
 		return err
 	}
+
 	if result.Unfinished == 0 {
 		evicted := r.evictions.update(int64(started - ended - uint64(result.Open)))
 		r.pending += evicted
@@ -229,12 +241,15 @@ func (raw *bpfFlowEvent) decode(boot time.Time) FlowEvent {
 		Time: boot.Add(time.Duration(raw.Time)), Kind: FlowKind(raw.Kind),
 		Ingress:  state&bpfFlowStateSTATE_INBOUND != 0,
 		Protocol: tuple.Protocol, ICMPType: info.IcmpType, ICMPCode: info.IcmpCode,
-		SourceIdentity: identity.Number(info.LocalIdentity), DestinationIdentity: identity.Number(info.RemoteIdentity),
-		Flags: uint8(state >> 8), ReplyFlags: uint8(state),
-		Encrypted: state&bpfFlowStateSTATE_ENCRYPTED != 0, Redirected: state&bpfFlowStateSTATE_REDIRECTED != 0,
+		SourceIdentity:      identity.Number(info.LocalIdentity),
+		DestinationIdentity: identity.Number(info.RemoteIdentity),
+		Flags:               uint8(state >> 8), ReplyFlags: uint8(state),
+		Encrypted:     state&bpfFlowStateSTATE_ENCRYPTED != 0,
+		Redirected:    state&bpfFlowStateSTATE_REDIRECTED != 0,
 		Authenticated: state&bpfFlowStateSTATE_AUTHENTICATED != 0,
 		Overdue:       state&bpfFlowStateSTATE_OVERDUE != 0,
 	}
+
 	// A backend whose late SYN-ACK wins has got the connection after all.
 	e.Moved = state&bpfFlowStateSTATE_MOVED != 0 && e.ReplyFlags&flagSYN == 0
 	e.Began = e.Time
@@ -248,6 +263,7 @@ func (raw *bpfFlowEvent) decode(boot time.Time) FlowEvent {
 	if info.ServicePort != 0 {
 		e.Service = netip.AddrPortFrom(bpfIpAddr(info.Service).addr(), toBE16(info.ServicePort))
 	}
+
 	out := 1
 	back := 0 // FLOW_SENT and FLOW_RECEIVED
 	if e.Ingress {
@@ -256,6 +272,7 @@ func (raw *bpfFlowEvent) decode(boot time.Time) FlowEvent {
 		e.SourceIdentity, e.DestinationIdentity = e.DestinationIdentity, e.SourceIdentity
 		e.Flags, e.ReplyFlags = e.ReplyFlags, e.Flags
 	}
+
 	e.Total = FlowCounts{raw.Total.Packets[out], raw.Total.Bytes[out], raw.Total.Packets[back], raw.Total.Bytes[back]}
 	e.Added = FlowCounts{raw.Added.Packets[out], raw.Added.Bytes[out], raw.Added.Packets[back], raw.Added.Bytes[back]}
 	switch verdict := bpfFlowState(raw.Detail); {

@@ -25,9 +25,10 @@ func (m *Maps) Flows() (all []Flow, err error) {
 	start := time.Now().Add(-uptime())
 	for k, v := range m.flows.all(&err) {
 		all = append(all, Flow{
-			From: identity.Number(k.From), To: identity.Number(k.To), Protocol: fromProtocol(k.Protocol),
-			Port:  toBE16(k.Port),
-			Count: v.Count, Last: start.Add(time.Duration(v.Last)),
+			From: identity.Number(k.From), To: identity.Number(k.To),
+			Protocol: fromProtocol(k.Protocol),
+			Port:     toBE16(k.Port),
+			Count:    v.Count, Last: start.Add(time.Duration(v.Last)),
 		})
 	}
 	return all, err

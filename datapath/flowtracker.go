@@ -56,6 +56,7 @@ func configureFlows(spec *ebpf.CollectionSpec, enabled bool) error {
 	if enabled {
 		return nil
 	}
+
 	for _, name := range append([]string{bpfMapFlowDatagrams}, flowMaps...) {
 		switch m := spec.Maps[name]; {
 		case m == nil:
@@ -65,6 +66,7 @@ func configureFlows(spec *ebpf.CollectionSpec, enabled bool) error {
 			m.MaxEntries = 1
 		}
 	}
+
 	if v := spec.Variables["flows_enabled"]; v != nil {
 		if err := v.Set(uint8(0)); err != nil {
 			return fmt.Errorf("disable flows: %w", err)
@@ -79,19 +81,25 @@ func (d *Datapath) loadTracker(
 	if cfg.DisableFlows {
 		return nil
 	}
+
 	t := &d.tracker
 	t.enabled = true
 	t.log = d.log
 	t.events = maps.FlowEvents
 	t.counters = maps.FlowCounters
 	t.capacity = int(maps.FlowTable.MaxEntries())
-	node := sender{identity: identity.Host, addresses: []netip.Addr{cfg.NodeAddress.Unmap(), cfg.NodeOther.Unmap()}}
+	node := sender{
+		identity:  identity.Host,
+		addresses: []netip.Addr{cfg.NodeAddress.Unmap(), cfg.NodeOther.Unmap()},
+	}
 	t.byNamespace = map[uint64]sender{namespace: node}
 	t.byLink = map[int]sender{}
+
 	// Do not report events that were lost before this agent started.
 	if t.lost, err = t.count(bpfFlowCounterCOUNTER_LOST); err != nil {
 		return err
 	}
+
 	started, err := t.count(bpfFlowCounterCOUNTER_STARTED)
 	if err != nil {
 		return err
@@ -117,6 +125,7 @@ func (t *tracker) rememberPod(ep identity.Endpoint) {
 	if !t.enabled {
 		return
 	}
+
 	t.mu.Lock()
 	pod, known := t.byLink[ep.IfIndex]
 	t.mu.Unlock()
@@ -127,6 +136,7 @@ func (t *tracker) rememberPod(ep identity.Endpoint) {
 				"endpoint", ep.ID(), "error", err)
 		}
 	}
+
 	pod.identity, pod.addresses = ep.Identity, ep.Addresses()
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -139,10 +149,12 @@ func (t *tracker) rememberPod(ep identity.Endpoint) {
 func (t *tracker) forgetPod(ifindex int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	pod, known := t.byLink[ifindex]
 	if !known {
 		return
 	}
+
 	delete(t.byLink, ifindex)
 	for _, other := range t.byLink {
 		if other.namespace == pod.namespace {
@@ -156,6 +168,7 @@ func (t *tracker) forgetPod(ifindex int) {
 func (t *tracker) attribute(e *FlowEvent, raw *bpfFlowEvent) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	switch bpfDropReason(raw.Detail) {
 	case bpfDropReasonDROP_NO_BACKEND:
 		if e.Ingress || e.Source.Port() != 0 { // A packet, and not a socket.

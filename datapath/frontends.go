@@ -25,15 +25,21 @@ func (m *FrontendMap) Update(_ context.Context, f lb.Frontend) error {
 	if f.Restricted {
 		f = withoutBackends(f)
 	}
+
 	key, err := frontendKey(f.FrontendKey)
 	if err != nil {
 		return fmt.Errorf("frontend of %s: %w", f.ServicePort, err)
 	}
+
 	affinity, err := toAffinity(f.Affinity)
 	if err != nil {
 		return fmt.Errorf("frontend of %s: %w", f.ServicePort, err)
 	}
-	policy := bpfFrontend{Owner: f.ClusterID, Affinity: affinity, SessionSeconds: f.SessionAffinity, Flags: flagsOf(f)}
+
+	policy := bpfFrontend{
+		Owner: f.ClusterID, Affinity: affinity, SessionSeconds: f.SessionAffinity,
+		Flags: flagsOf(f),
+	}
 	policy.Split = splitKind(f.Split)
 	if f.Draining {
 		policy.Draining = 1
@@ -41,18 +47,22 @@ func (m *FrontendMap) Update(_ context.Context, f lb.Frontend) error {
 	if f.Maglev && f.Outside {
 		policy.Algorithm = uint8(bpfAlgorithmALGORITHM_MAGLEV)
 	}
+
 	sources, err := f.Sources.Ranges()
 	if err != nil {
 		return fmt.Errorf("frontend %s of %s: %w", f.FrontendKey, f.ServicePort, err)
 	}
+
 	m.b.mu.Lock()
 	defer m.b.mu.Unlock()
+
 	if !f.Outside {
 		if err := m.b.applyFrontend(key, policy, f); err != nil {
 			return err
 		}
 		return m.b.applyWider(key, policy, f)
 	}
+
 	// Adding ranges first and removing them last never admits or rejects a
 	// client that both the old and the new configuration treat otherwise. If a
 	// range cannot be written, its clients are rejected.
@@ -93,6 +103,7 @@ func (b *balancer) applyFrontend(key frontendID, policy bpfFrontend, f lb.Fronte
 	if err != nil {
 		return err
 	}
+
 	old := b.frontends[key].Service
 	errs := []error{b.dropExcluded(port, f.Excluded), b.setSplit(svc, f.Split), b.setL7Target(key, f.L7Target)}
 	if sessions := b.maps.lazy[sessionsMap]; sessions != nil && policy.SessionSeconds > 0 {
@@ -101,6 +112,7 @@ func (b *balancer) applyFrontend(key frontendID, policy bpfFrontend, f lb.Fronte
 	if policy.maglev() {
 		errs = append(errs, b.maglevs.addFrontend(key, svc, policy.Affinity))
 	}
+
 	errs = append(errs, b.setFrontend(key, policy, port))
 	now := b.frontends[key]
 	for _, id := range []uint32{old, svc.id} {
@@ -170,12 +182,14 @@ func (m *FrontendMap) LacksMaglev(port lb.PortKey) bool {
 func (m *FrontendMap) MaglevShortage() []string {
 	m.b.mu.Lock()
 	defer m.b.mu.Unlock()
+
 	lacking := 0
 	for _, table := range m.b.maglevs.byService {
 		if table.crowdedOut {
 			lacking++
 		}
 	}
+
 	if lacking == 0 {
 		return nil
 	}
@@ -189,10 +203,12 @@ func (m *FrontendMap) MaglevShortage() []string {
 func (m *FrontendMap) DeleteTo(port lb.PortKey) error {
 	m.b.mu.Lock()
 	defer m.b.mu.Unlock()
+
 	svc := m.b.services[newPortID(port)]
 	if svc == nil {
 		return nil
 	}
+
 	var errs []error
 	for key, value := range m.b.frontends {
 		if value.Service == svc.id {
@@ -217,8 +233,10 @@ func (m *FrontendMap) Prune(
 			keep[wider] = true
 		}
 	}
+
 	m.b.mu.Lock()
 	defer m.b.mu.Unlock()
+
 	var errs []error
 	for key, value := range m.b.frontends {
 		if !keep[key] && synced(identity.ClusterID(value.Owner)) {
@@ -239,7 +257,10 @@ func frontendKey(k lb.FrontendKey) (frontendID, error) {
 	if !k.Address.IsValid() || k.Port == 0 {
 		return frontendID{}, fmt.Errorf("no valid address and port: %s, %d", k.Address, k.Port)
 	}
-	key := bpfFrontendKey{Address: toIP(k.Address), Port: toBE16(k.Port), Protocol: protocol, Cluster: addressSpace}
+	key := bpfFrontendKey{
+		Address: toIP(k.Address), Port: toBE16(k.Port), Protocol: protocol,
+		Cluster: addressSpace,
+	}
 	if k.Redirect {
 		key.Cluster = redirectSpace
 	}

@@ -55,9 +55,11 @@ func (p GatewayPaths) entries() (map[bpfIpAddr]uint8, map[bpfGatewayPort]uint8) 
 	for a := range p.Sources {
 		ips[toIP(a)] = uint8(bpfGatewayKindGATEWAY_SOURCE)
 	}
+
 	for a := range p.Virtual {
 		ips[toIP(a)] = uint8(bpfGatewayKindGATEWAY_VIRTUAL)
 	}
+
 	for at := range p.Ports {
 		kind := bpfGatewayKindGATEWAY_NODE
 		if p.Virtual[at.Addr()] {

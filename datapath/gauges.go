@@ -65,8 +65,9 @@ func (d *Datapath) gauges(pods func() []identity.Endpoint) []*gauge {
 			lost: m.lossCounter(bpfMapLossLOSS_LEARNED),
 		},
 		&gauge{
-			resource: "udp-sockets", pin: bpfMapUdpPeers, count: func() (Usage, error) { return d.udpUsage(pods) },
-			lost: m.lossCounter(bpfMapLossLOSS_UDP_PEERS),
+			resource: "udp-sockets", pin: bpfMapUdpPeers,
+			count: func() (Usage, error) { return d.udpUsage(pods) },
+			lost:  m.lossCounter(bpfMapLossLOSS_UDP_PEERS),
 		},
 		&gauge{
 			resource: "flow-connections", pin: bpfMapFlowTable, lost: d.tracker.evicted.Load,
@@ -123,6 +124,7 @@ func (d *Datapath) udpUsage(pods func() []identity.Endpoint) (Usage, error) {
 			most = int(share.Peers)
 		}
 	}
+
 	if heaviest != 0 {
 		u.Heaviest = d.namespaceOwner(heaviest, pods())
 		u.HeaviestUsed = most
@@ -151,10 +153,12 @@ func (d *Datapath) sweepSessions() (u Usage, err error) {
 	if u.Capacity == 0 {
 		return u, nil
 	}
+
 	var now unix.Timespec // taken first, so that a newer Service's sessions have not expired
 	if err := unix.ClockGettime(unix.CLOCK_BOOTTIME, &now); err != nil {
 		return u, err
 	}
+
 	timeouts := map[uint32]time.Duration{}
 	d.balancer.mu.Lock()
 	for _, f := range d.balancer.frontends {
@@ -163,8 +167,11 @@ func (d *Datapath) sweepSessions() (u Usage, err error) {
 		}
 	}
 	d.balancer.mu.Unlock()
+
 	for key, session := range sessions.scan(&err) {
-		expired := func(s bpfSession) bool { return time.Duration(now.Nano()-int64(s.Used)) > timeouts[key.Service] }
+		expired := func(s bpfSession) bool {
+			return time.Duration(now.Nano()-int64(s.Used)) > timeouts[key.Service]
+		}
 		if !expired(session) {
 			u.Used++
 		} else if _, failed := removeIf(&sessions, key, expired); failed != nil {

@@ -35,10 +35,12 @@ func (d *Datapath) loadGuard(cfg Config, l *loader) error {
 	if cfg.UnderlayIndex == 0 {
 		return nil
 	}
+
 	link, err := netlink.LinkByIndex(cfg.UnderlayIndex)
 	if err != nil {
 		return fmt.Errorf("find the underlay interface, device %d: %w", cfg.UnderlayIndex, err)
 	}
+
 	header, ok := linkHeaders[link.Attrs().EncapType]
 	if !ok {
 		return fmt.Errorf("the underlay interface %s has type %s, on which unencrypted packets cannot be filtered: "+
@@ -59,7 +61,8 @@ func (d *Datapath) loadGuard(cfg Config, l *loader) error {
 // from any interface that a previous agent used.
 func (d *Datapath) attachGuard(cfg Config) error {
 	d.guarded = linkSet{
-		attacher: &d.attacher, prefix: guardPrefix, egress: d.guard.ToUnderlay, ingress: d.guard.FromUnderlay,
+		attacher: &d.attacher, prefix: guardPrefix, egress: d.guard.ToUnderlay,
+		ingress: d.guard.FromUnderlay,
 	}
 
 	if cfg.UnderlayIndex == 0 {
@@ -73,6 +76,7 @@ func (d *Datapath) attachGuard(cfg Config) error {
 			return err
 		}
 	}
+
 	return errors.Join(
 		d.attacher.move(guardEgressName, cfg.UnderlayIndex, egress, d.guard.ToUnderlay),
 		d.attacher.move(guardIngressName, cfg.UnderlayIndex, ingress, d.guard.FromUnderlay),

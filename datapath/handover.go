@@ -45,6 +45,7 @@ func RoutedHostSockets() (all []HostSocket, failed error) {
 			own[p.Addr()] = !routing.Contains(identity.MeshTunnelRanges, p.Addr())
 		}
 	}
+
 	end := func(ip net.IP, port uint16) netip.AddrPort {
 		a, _ := netip.AddrFromSlice(ip)
 		return netip.AddrPortFrom(a.Unmap(), port)

@@ -37,9 +37,11 @@ func (d *Datapath) GuardHost(g HostGuard) error {
 	for _, p := range g.Internal {
 		add(bpfGuardKindGUARD_INTERNAL, p, 0)
 	}
+
 	for _, p := range g.Routed {
 		add(bpfGuardKindGUARD_ROUTED, p, 0)
 	}
+
 	for _, l := range g.Links {
 		var index [16]byte
 		binary.NativeEndian.PutUint32(index[:], uint32(l.Index))

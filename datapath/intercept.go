@@ -88,6 +88,7 @@ func (i *Interceptor) load(cfg Config, a *attacher, variables map[string]any, l 
 	if cfg.EncryptPods || (cfg.Chained && !cfg.BesideCilium) {
 		err = l.load(&i.programs, _InterceptBytes, variables)
 	}
+
 	if err != nil || cfg.EncryptPods {
 		return err
 	}
@@ -99,9 +100,11 @@ func (i *Interceptor) load(cfg Config, a *attacher, variables map[string]any, l 
 			return err
 		}
 	}
+
 	if err := i.attach(links); err != nil {
 		return err
 	}
+
 	stale, err := i.Entries()
 	for _, e := range stale {
 		err = errors.Join(err, i.Delete(e))
@@ -114,6 +117,7 @@ func (i *Interceptor) attach(links []nodeLink) (err error) {
 	if i.attached == nil {
 		i.attached = i.attacher.interceptors()
 	}
+
 	names := []string{}
 	for _, l := range links {
 		a := l.Attrs()
@@ -121,12 +125,14 @@ func (i *Interceptor) attach(links []nodeLink) (err error) {
 		if prog == nil || (a.Index != i.underlay && !isUplink(l) && !isForeignTunnel(l)) {
 			continue
 		}
+
 		if linkHeaders[a.EncapType] == noHeader {
 			prog = i.programs.InterceptL3
 		}
 		if l.Type() == "wireguard" {
 			prog = i.programs.InterceptWg
 		}
+
 		name := interceptPrefix + strconv.Itoa(a.Index)
 		names = append(names, name)
 		if failed := i.attacher.device(name, a.Index, egress, prog); failed != nil {
@@ -135,11 +141,13 @@ func (i *Interceptor) attach(links []nodeLink) (err error) {
 			}
 		}
 	}
+
 	for _, name := range i.attached {
 		if !slices.Contains(names, name) {
 			err = errors.Join(err, i.attacher.detach(name, egress))
 		}
 	}
+
 	i.attached = names
 	i.attachErr.Store(&err)
 	return err
@@ -169,7 +177,9 @@ func isPodOverlay(l nodeLink) bool {
 var pluginWireGuardNames = []string{"wireguard.cali", "wg-v6.cali", "flannel-wg", "cilium_wg", "antrea-wg"}
 
 func isPluginWireGuard(l nodeLink) bool {
-	return slices.ContainsFunc(pluginWireGuardNames, func(name string) bool { return strings.HasPrefix(l.Attrs().Name, name) })
+	return slices.ContainsFunc(pluginWireGuardNames, func(name string) bool {
+		return strings.HasPrefix(l.Attrs().Name, name)
+	})
 }
 
 // PluginEncrypts reports whether the last [Datapath.ServeLinks] has found that a primary CNI plugin
@@ -190,6 +200,7 @@ func (a *attacher) anchor(name string, ifindex int) link.Anchor {
 	if !strings.HasPrefix(name, interceptPrefix) {
 		return link.Head()
 	}
+
 	for _, outside := range []string{outsideEgressName, nameOnLink(outsideEgressName, ifindex)} {
 		l, err := link.LoadPinnedLink(a.path(outside), nil)
 		if err != nil {

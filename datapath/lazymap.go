@@ -56,7 +56,10 @@ func addLazySpecs(spec *ebpf.CollectionSpec) {
 }
 
 func newLazyMap(pinDir string, spec *ebpf.MapSpec) *lazyMap {
-	return &lazyMap{pinDir: pinDir, name: spec.Name, spec: func() (*ebpf.MapSpec, error) { return spec, nil }}
+	return &lazyMap{
+		pinDir: pinDir, name: spec.Name,
+		spec: func() (*ebpf.MapSpec, error) { return spec, nil },
+	}
 }
 
 // newLazyPolicyMap parses the policy object only if it needs the map's spec.
@@ -78,6 +81,7 @@ func (l *lazyMap) open() (*ebpf.Map, error) {
 	if m := l.m.Load(); m != nil {
 		return m, nil
 	}
+
 	m, err := ebpf.LoadPinnedMap(l.path(), nil)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
@@ -85,6 +89,7 @@ func (l *lazyMap) open() (*ebpf.Map, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open map %s: %w", l.path(), err)
 	}
+
 	if !l.m.CompareAndSwap(nil, m) {
 		err = m.Close()
 	}
@@ -112,9 +117,11 @@ func (l *lazyMap) adopt() error {
 func (l *lazyMap) create() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	if l.linked {
 		return nil
 	}
+
 	m, err := l.open()
 	if m == nil && err == nil {
 		m, err = l.pinNew()
@@ -122,6 +129,7 @@ func (l *lazyMap) create() error {
 	if err == nil {
 		err = l.link(m)
 	}
+
 	if err != nil {
 		return fmt.Errorf("create map %s: %w", l.path(), err)
 	}
@@ -134,6 +142,7 @@ func (l *lazyMap) pinNew() (*ebpf.Map, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	m, err := ebpf.NewMap(spec)
 	if err != nil {
 		return nil, err
@@ -142,6 +151,7 @@ func (l *lazyMap) pinNew() (*ebpf.Map, error) {
 	if err := m.Pin(l.path()); err != nil && !errors.Is(err, fs.ErrExist) { // Another process was faster.
 		return nil, err
 	}
+
 	pinned, err := l.open()
 	if pinned == nil {
 		return nil, cmp.Or(err, fs.ErrNotExist)
@@ -162,6 +172,7 @@ func (l *lazyMap) link(m *ebpf.Map) error {
 	if err != nil {
 		return err
 	}
+
 	var current uint32
 	if id, _ := info.ID(); slot.Lookup(uint32(0), &current) == nil && current == uint32(id) {
 		return nil
@@ -182,7 +193,9 @@ func (l *lazyMap) Lookup(key, valueOut any) error {
 	return m.Lookup(key, valueOut)
 }
 
-func (l *lazyMap) BatchLookup(cursor *ebpf.MapBatchCursor, keys, values any, opts *ebpf.BatchOptions) (int, error) {
+func (l *lazyMap) BatchLookup(
+	cursor *ebpf.MapBatchCursor, keys, values any, opts *ebpf.BatchOptions,
+) (int, error) {
 	m, err := l.open()
 	if m == nil {
 		return 0, cmp.Or(err, ebpf.ErrKeyNotExist)

@@ -15,11 +15,13 @@ func (b *balancer) dropExcluded(port portID, excluded lb.ClusterSet) (err error)
 	if svc == nil || svc.excluded == excluded {
 		return nil
 	}
+
 	for key, be := range svc.backends {
 		if !be.wanted && excluded.Has(be.value.Owner) {
 			err = errors.Join(err, b.deleteTarget(port, key))
 		}
 	}
+
 	if err == nil {
 		svc.excluded = excluded
 		b.notifyUDP(unix.IPPROTO_UDP) // Sockets may be stranded now.

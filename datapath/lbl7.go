@@ -69,6 +69,7 @@ func (l *l7Addresses) restore(frontends map[frontendID]bpfFrontend) error {
 			l.refs[key.l7Address()]++
 		}
 	}
+
 	var err error
 	var stale []bpfL7AddressKey
 	for address := range l.t.all(&err) {
@@ -76,10 +77,12 @@ func (l *l7Addresses) restore(frontends map[frontendID]bpfFrontend) error {
 			stale = append(stale, address)
 		}
 	}
+
 	errs := []error{err}
 	for _, address := range stale {
 		errs = append(errs, l.t.del(address))
 	}
+
 	for address := range l.refs {
 		errs = append(errs, l.t.put(address, 1))
 	}

@@ -198,6 +198,7 @@ func maglevGroups(svc *service, s *split, affinity uint8) []lookup.Group {
 		weighted[i].Weight = max(1, c.weight)
 		position[c.owner] = i + 1
 	}
+
 	for _, slots := range svc.preferred(affinity) {
 		for _, be := range slots {
 			at := position[be.value.Owner] - 1
@@ -233,7 +234,9 @@ func (s *service) preferred(affinity uint8) [groups][]*backend {
 // restore adopts the tables that frontends use, and deletes the others. It
 // schedules a rebuild of each, because the previous agent may have stopped
 // before one. It takes mu.
-func (t *maglevTables) restore(frontends map[frontendID]bpfFrontend, services map[uint32]*service) (err error) {
+func (t *maglevTables) restore(
+	frontends map[frontendID]bpfFrontend, services map[uint32]*service,
+) (err error) {
 	for key, f := range frontends {
 		if !f.maglev() || services[f.Service] == nil {
 			continue
@@ -243,16 +246,19 @@ func (t *maglevTables) restore(frontends map[frontendID]bpfFrontend, services ma
 		}
 		t.byService[f.Service].frontends[key] = struct{}{}
 	}
+
 	var unused []bpfSlotKey
 	for key := range t.pages.all(&err) {
 		if t.byService[key.Service] == nil {
 			unused = append(unused, key)
 		}
 	}
+
 	errs := []error{err}
 	for _, key := range unused {
 		errs = append(errs, t.pages.del(key))
 	}
+
 	t.mu.Lock() // The timers can fire at once.
 	defer t.mu.Unlock()
 	for id := range t.byService {

@@ -21,7 +21,9 @@ func newBalancer(maps *Maps) (*balancer, error) {
 		sources:    sourceRanges{t: &maps.sources, allowed: make(map[bpfFrontendKey][]netip.Prefix)},
 		splits:     splitTables{lists: &maps.splits, slots: &maps.clusterSlots, byService: make(map[uint32]*split)},
 	}
-	b.maglevs = maglevTables{mu: &b.mu, pages: &maps.maglev, splits: &b.splits, byService: make(map[uint32]*maglev)}
+	b.maglevs = maglevTables{
+		mu: &b.mu, pages: &maps.maglev, splits: &b.splits, byService: make(map[uint32]*maglev),
+	}
 	return b, b.restore()
 }
 
@@ -31,23 +33,28 @@ func (b *balancer) restore() (err error) {
 			b.frontends[frontendID{key, outside}] = value
 		}
 	}
+
 	records := make(map[uint32]bpfService)
 	for id, record := range b.maps.services.all(&err) {
 		records[id] = record
 		b.lastService = max(b.lastService, id)
 	}
+
 	slots := maps.Collect(b.maps.slots.all(&err))
 	values := make(map[uint32]bpfBackend)
 	for id, value := range b.maps.backends.all(&err) {
 		values[id] = value
 		b.lastBackend = max(b.lastBackend, id)
 	}
+
 	if err != nil {
 		return err
 	}
+
 	for id, record := range records {
 		b.restoreService(id, record, slots, values)
 	}
+
 	return errors.Join(
 		b.restoreFrontends(),
 		b.sources.restore(b.frontends),
@@ -72,7 +79,9 @@ func (b *balancer) restoreService(
 			if !ok || !known || svc.backends[value.key()] != nil {
 				continue
 			}
-			be := &backend{id: backendID, group: uint8(group), index: len(svc.slots[group]), value: value}
+			be := &backend{
+				id: backendID, group: uint8(group), index: len(svc.slots[group]), value: value,
+			}
 			svc.slots[group] = append(svc.slots[group], be)
 			svc.backends[value.key()] = be
 			b.backendIDs.add(backendID)
@@ -82,6 +91,7 @@ func (b *balancer) restoreService(
 		collect(group, 0, count)
 		svc.active[group] = len(svc.slots[group])
 	}
+
 	for group, n := range record.Quarantined {
 		collect(group, record.Count[group], n)
 	}
@@ -123,11 +133,13 @@ func (b *balancer) repair(
 		}
 		errs = append(errs, b.write(svc))
 	}
+
 	for key := range slots {
 		if !used[key] {
 			errs = append(errs, b.maps.slots.del(key))
 		}
 	}
+
 	for id := range values {
 		if !b.backendIDs.has(id) {
 			errs = append(errs, b.maps.backends.del(id))

@@ -43,7 +43,9 @@ func (s *service) swap(x, y *backend) {
 
 // changeBackend runs do, which updates the backend with this key to next, or
 // removes it if next is nil. It keeps the service's split and Maglev table in sync.
-func (b *balancer) changeBackend(svc *service, key backendKey, next *target, do func() error) error {
+func (b *balancer) changeBackend(
+	svc *service, key backendKey, next *target, do func() error,
+) error {
 	var errs []error
 	be := svc.backends[key]
 	changes := be == nil || next == nil || next.quarantined == svc.isActive(be) || next.group != be.group ||
@@ -51,6 +53,7 @@ func (b *balancer) changeBackend(svc *service, key backendKey, next *target, do 
 	if be != nil && changes {
 		errs = append(errs, b.splits.removeBackend(svc, be))
 	}
+
 	errs = append(errs, b.change(svc, do))
 	be = svc.backends[key]
 	if be != nil && svc.isActive(be) {
@@ -84,6 +87,7 @@ func (b *balancer) resync(svc *service) error {
 	if err := b.write(svc); err != nil {
 		return err
 	}
+
 	for _, slots := range svc.slots {
 		for _, be := range slices.Clone(slots) {
 			if svc.backends[be.value.key()] == be {
@@ -122,6 +126,8 @@ func (b *balancer) fill(svc *service, targets map[backendKey]target) error {
 	values := make([]bpfBackend, 0, n)
 	slots := make([]bpfSlotKey, 0, n)
 	block := make([]backend, n) // one object for the garbage collector to mark
+
+	// A group's active backends must have its first slots.
 	for _, quarantined := range []bool{false, true} {
 		for key, t := range targets {
 			if t.quarantined != quarantined {
@@ -129,16 +135,22 @@ func (b *balancer) fill(svc *service, targets map[backendKey]target) error {
 			}
 			t.value.Service = svc.id
 			be := &block[len(ids)]
-			*be = backend{id: b.newBackendID(), index: len(svc.slots[t.group]), group: t.group, value: t.value, wanted: true}
+			*be = backend{
+				id: b.newBackendID(), index: len(svc.slots[t.group]), group: t.group,
+				value: t.value, wanted: true,
+			}
 			svc.slots[t.group] = append(svc.slots[t.group], be)
 			svc.backends[key] = be
 			if !quarantined {
 				svc.active[t.group]++
 			}
 			b.backendIDs.add(be.id)
-			ids, values, slots = append(ids, be.id), append(values, be.value), append(slots, slotKey(svc.id, be.group, be.index))
+			ids = append(ids, be.id)
+			values = append(values, be.value)
+			slots = append(slots, slotKey(svc.id, be.group, be.index))
 		}
 	}
+
 	if err := writeAll(&b.maps.backends, ids, values); err != nil {
 		return err
 	}
@@ -154,12 +166,14 @@ func (b *balancer) add(svc *service, t target) error {
 	if err := b.maps.backends.write(be.id, be.value); err != nil {
 		return err
 	}
+
 	if err := b.addSlot(svc, be, t.quarantined); err != nil {
 		if undo := b.write(svc); undo != nil {
 			return errors.Join(err, undo) // A slot may still refer to the backend.
 		}
 		return errors.Join(err, b.maps.backends.del(be.id))
 	}
+
 	svc.backends[be.value.key()] = be
 	b.backendIDs.add(be.id)
 	b.notifyUDP(be.value.Protocol)
@@ -178,17 +192,22 @@ func (b *balancer) addSlot(svc *service, be *backend, quarantined bool) error {
 		record.Count[be.group]++
 		at = svc.active[be.group]
 	}
+
+	// The programs read concurrently, so a slot is written before the count includes it.
 	if at < len(slots) {
 		if err := b.duplicateSlot(svc, slots[at]); err != nil {
 			return err
 		}
 	}
+
 	if err := b.maps.slots.write(slotKey(svc.id, be.group, at), be.id); err != nil {
 		return err
 	}
 	if err := b.maps.services.write(svc.id, record); err != nil {
 		return err
 	}
+
+	// The copy in memory changes only once the kernel has all writes.
 	be.index = len(slots)
 	svc.slots[be.group] = append(slots, be)
 	svc.swap(be, svc.slots[be.group][at])
@@ -224,12 +243,14 @@ func (b *balancer) demote(svc *service, be *backend) error {
 	if err := b.maps.slots.put(slotKey(svc.id, group, be.index), last.id); err != nil {
 		return err
 	}
+
 	record := svc.record()
 	record.Count[group]--
 	record.Quarantined[group]++
 	if err := b.maps.services.put(svc.id, record); err != nil {
 		return err
 	}
+
 	svc.swap(be, last)
 	svc.active[group]--
 	return nil
@@ -246,12 +267,14 @@ func (b *balancer) readmit(svc *service, be *backend) error {
 	if err := b.maps.slots.put(slotKey(svc.id, group, first.index), be.id); err != nil {
 		return err
 	}
+
 	record := svc.record()
 	record.Count[group]++
 	record.Quarantined[group]--
 	if err := b.maps.services.put(svc.id, record); err != nil {
 		return err
 	}
+
 	svc.swap(be, first)
 	svc.active[group]++
 	b.notifyUDP(be.value.Protocol)
@@ -268,27 +291,36 @@ func (b *balancer) remove(svc *service, be *backend) error {
 			return err
 		}
 	}
+
 	slots := svc.slots[group]
 	last := slots[len(slots)-1]
 	if err := b.maps.slots.put(slotKey(svc.id, group, be.index), last.id); err != nil {
 		return err
 	}
+
 	record := svc.record()
 	if svc.isActive(be) {
 		record.Count[group]--
 	} else {
 		record.Quarantined[group]--
 	}
+
 	if err := b.maps.services.put(svc.id, record); err != nil {
 		return err
 	}
+
 	svc.swap(be, last)
-	svc.slots[group], svc.active[group] = slots[:len(slots)-1], int(record.Count[group])
+	svc.slots[group] = slots[:len(slots)-1]
+	svc.active[group] = int(record.Count[group])
+
+	// After a move to the other group, the key belongs to the new backend.
 	if svc.backends[be.value.key()] == be {
 		delete(svc.backends, be.value.key())
 	}
 	b.backendIDs.remove(be.id)
 	b.notifyUDP(be.value.Protocol)
+
+	// The count excludes the last slot by now, so no new lookup reaches these.
 	return errors.Join(
 		b.maps.slots.del(slotKey(svc.id, group, len(slots)-1)),
 		b.maps.backends.del(be.id))

@@ -15,7 +15,8 @@ const sourceKeyBits = 160
 func toSourceKey(frontend bpfFrontendKey, p netip.Prefix) bpfSourceKey {
 	like := toPrefixKey(p)
 	return bpfSourceKey{
-		PrefixLen: like.PrefixLen - keyPrefixBits + sourceKeyBits, Frontend: frontend, Client: like.Address,
+		PrefixLen: like.PrefixLen - keyPrefixBits + sourceKeyBits, Frontend: frontend,
+		Client: like.Address,
 	}
 }
 
@@ -84,10 +85,12 @@ func (m *Maps) addSources(entries []FrontendEntry) (err error) {
 	if !slices.ContainsFunc(entries, func(e FrontendEntry) bool { return e.Sources != "" }) {
 		return nil
 	}
+
 	ranges := map[bpfFrontendKey][]netip.Prefix{}
 	for key := range m.sources.all(&err) {
 		ranges[key.Frontend] = append(ranges[key.Frontend], key.client())
 	}
+
 	for i := range entries {
 		if e := &entries[i]; e.Sources != "" {
 			key, _ := frontendKey(e.FrontendKey) // A key from the kernel is valid.

@@ -59,6 +59,7 @@ func (s *split) candidates() (clusters []*splitCluster) {
 	if s == nil {
 		return nil
 	}
+
 	for _, c := range s.clusters {
 		switch {
 		case len(c.slots) == 0:
@@ -113,14 +114,17 @@ func (t *splitTables) set(svc *service, to *lb.Split) (changed bool, err error) 
 	if to != nil {
 		want = to.Clusters
 	}
+
 	s := t.of(svc)
 	if (s == nil && len(want) == 0) || (s != nil && s.equal(want)) {
 		return false, nil
 	}
+
 	if s == nil {
 		s = &split{}
 		t.byService[svc.id] = s
 	}
+
 	old := *s
 	incomplete := s.dirty
 	s.clusters = make([]*splitCluster, len(want))
@@ -132,9 +136,11 @@ func (t *splitTables) set(svc *service, to *lb.Split) (changed bool, err error) 
 		}
 		c.weight, s.clusters[i] = w.Weight, c
 	}
+
 	if incomplete {
 		err = t.fillSlots(svc, s)
 	}
+
 	err = errors.Join(err, t.writeList(svc, s, old.clusters))
 	s.dirty = err != nil
 	if len(want) == 0 && err == nil {
@@ -164,9 +170,11 @@ func (t *splitTables) writeList(svc *service, s *split, old []*splitCluster) err
 	for i, c := range s.clusters {
 		errs = append(errs, t.lists.put(slotKey(svc.id, 0, i), c.record(len(c.slots))))
 	}
+
 	for i := len(s.clusters); i < len(old); i++ {
 		errs = append(errs, t.lists.del(slotKey(svc.id, 0, i)))
 	}
+
 	for _, c := range old {
 		if slices.Contains(s.clusters, c) {
 			continue
@@ -210,10 +218,12 @@ func (t *splitTables) removeBackend(svc *service, be *backend) error {
 	if c == nil {
 		return nil
 	}
+
 	at, has := c.index[be.id]
 	if !has {
 		return nil
 	}
+
 	last := len(c.slots) - 1
 	moved := c.slots[last]
 	c.slots[at] = moved
@@ -228,37 +238,45 @@ func (t *splitTables) removeBackend(svc *service, be *backend) error {
 
 // restore adopts the previous agent's splits, completes any interrupted change,
 // and deletes the entries that no frontend uses.
-func (t *splitTables) restore(frontends map[frontendID]bpfFrontend, services map[uint32]*service) (err error) {
+func (t *splitTables) restore(
+	frontends map[frontendID]bpfFrontend, services map[uint32]*service,
+) (err error) {
 	used := map[uint32]bool{}
 	for _, f := range frontends {
 		if f.Flags&uint8(bpfFrontendFlagFRONTEND_SPLIT) != 0 {
 			used[f.Service] = true
 		}
 	}
+
 	var errs []error
 	for id := range used {
 		if svc := services[id]; svc != nil {
 			errs = append(errs, t.restoreService(svc))
 		}
 	}
+
 	// A full map must not keep the agent from starting. The frontends report it.
 	for id, s := range t.byService {
 		s.dirty = errors.Join(t.fillSlots(services[id], s), t.writeList(services[id], s, nil)) != nil
 	}
+
 	var positions, slots []bpfSlotKey
 	for key := range t.lists.all(&err) {
 		if s := t.byService[key.Service]; s == nil || int(key.Index) >= len(s.clusters) {
 			positions = append(positions, key)
 		}
 	}
+
 	for key := range t.slots.all(&err) {
 		if c, _ := t.byService[key.Service].find(key.Group); c == nil || int(key.Index) >= len(c.slots) {
 			slots = append(slots, key)
 		}
 	}
+
 	for _, key := range positions {
 		errs = append(errs, t.lists.del(key))
 	}
+
 	for _, key := range slots {
 		errs = append(errs, t.slots.del(key))
 	}
@@ -274,6 +292,7 @@ func (t *splitTables) restoreService(svc *service) error {
 			owners[be.id] = be.value.Owner
 		}
 	}
+
 	s := &split{}
 	for position := 0; ; position++ {
 		record, ok, err := t.lists.get(slotKey(svc.id, 0, position))
@@ -283,9 +302,11 @@ func (t *splitTables) restoreService(svc *service) error {
 			}
 			return err
 		}
+
 		if twice, _ := s.find(record.Owner); twice != nil {
 			continue // The list was being reordered.
 		}
+
 		c := &splitCluster{owner: record.Owner, weight: record.Weight, index: map[uint32]int{}}
 		for i := range int(record.Backends) {
 			id, _, err := t.slots.get(slotKey(svc.id, int(c.owner), i))

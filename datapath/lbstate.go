@@ -141,6 +141,7 @@ func (b *balancer) hasOtherBackend(f lb.FrontendKey, besides netip.AddrPort) boo
 	if svc == nil {
 		return false
 	}
+
 	for group, slots := range svc.slots {
 		for _, be := range slots[:svc.active[group]] {
 			if be.value.Address != toIP(besides.Addr()) {
@@ -157,26 +158,33 @@ func (b *balancer) setFrontend(key frontendID, policy bpfFrontend, port portID) 
 	if err != nil {
 		return err
 	}
+
 	old, existed := b.frontends[key]
 	policy.Service = svc.id
 	if existed && old == policy {
 		return nil
 	}
+
 	if policy.l7() {
 		// Mark the address as the proxy's before any connection is sent to it.
 		if err := b.l7.claim(key); err != nil {
 			return errors.Join(err, b.destroyUnused(svc))
 		}
 	}
+
 	if err := b.putFrontend(key, policy); err != nil {
 		return errors.Join(err, b.l7.release(key), b.destroyUnused(svc))
 	}
+
 	b.frontends[key] = policy
 	b.notifyUDP(key.Protocol)
 	err = b.l7.count(key, old.l7(), policy.l7())
+
+	// A service lives as long as a frontend refers to it, so move the reference.
 	if existed && old.Service == svc.id {
 		return err
 	}
+
 	svc.frontends++
 	if existed {
 		err = errors.Join(err, b.release(old.Service))
@@ -227,6 +235,7 @@ func (b *balancer) deleteFrontend(key frontendID) error {
 	if err := b.maps.frontendsOf(key.outside).del(key.bpfFrontendKey); err != nil {
 		return err
 	}
+
 	err := b.setL7Target(key, netip.AddrPort{})
 	delete(b.frontends, key)
 	b.notifyUDP(key.Protocol) // The sockets of a local redirect return to the Service.
@@ -246,7 +255,10 @@ func (b *balancer) serviceOf(port portID) (*service, error) {
 	if svc := b.services[port]; svc != nil {
 		return svc, nil
 	}
-	svc := &service{id: b.newServiceID(), port: port, backends: make(map[backendKey]*backend, len(b.wanted[port]))}
+	svc := &service{
+		id: b.newServiceID(), port: port,
+		backends: make(map[backendKey]*backend, len(b.wanted[port])),
+	}
 	b.services[port] = svc
 	b.byID[svc.id] = svc
 	if err := b.fill(svc, b.wanted[port]); err != nil {
@@ -273,14 +285,18 @@ func (b *balancer) destroyUnused(svc *service) error {
 	}
 	delete(b.services, svc.port)
 	delete(b.byID, svc.id)
+
+	// The targets still exist, and wait for the port's next frontend.
 	for _, be := range svc.backends {
 		if be.wanted {
 			b.want(svc.port, target{
-				group: be.group, quarantined: be.value.State == uint8(bpfBackendStateBACKEND_QUARANTINED),
-				value: be.value,
+				group:       be.group,
+				quarantined: be.value.State == uint8(bpfBackendStateBACKEND_QUARANTINED),
+				value:       be.value,
 			})
 		}
 	}
+
 	errs := []error{b.maps.services.del(svc.id), b.setSplit(svc, nil), b.maglevs.drop(svc.id)}
 	for group, slots := range svc.slots {
 		for i, be := range slots {
@@ -327,15 +343,19 @@ func (b *balancer) put(svc *service, t target) error {
 		return b.add(svc, t)
 	}
 	be.wanted = true
+
+	// Adding before removing never leaves the service without this backend.
 	if be.group != t.group {
 		return errors.Join(b.add(svc, t), b.remove(svc, be))
 	}
+
 	if be.value != t.value {
 		if err := b.maps.backends.put(be.id, t.value); err != nil {
 			return err
 		}
 		be.value = t.value
 	}
+
 	switch {
 	case t.quarantined && svc.isActive(be):
 		return b.quarantine(svc, be)
@@ -369,6 +389,7 @@ func (b *balancer) deleteCopies(port portID, first backendKey) error {
 	for exists(key) {
 		key.copy++
 	}
+
 	for key != first {
 		key.copy--
 		if err := b.deleteTarget(port, key); err != nil {
@@ -404,18 +425,23 @@ func newTarget(t lb.Target) (target, error) {
 		return target{}, fmt.Errorf("backend %s of %s: %w", t.Address, t.Port, err)
 	}
 	if !t.Address.IsValid() || t.Number == 0 {
-		return target{}, fmt.Errorf("backend of %s has no valid address and port: %s, %d", t.Port, t.Address, t.Number)
+		return target{}, fmt.Errorf("backend of %s has no valid address and port: %s, %d",
+			t.Port, t.Address, t.Number)
 	}
+
 	group := uint8(bpfBackendGroupGROUP_REMOTE)
 	if t.Local {
 		group = uint8(bpfBackendGroupGROUP_LOCAL)
 	}
+
 	state := bpfBackendStateBACKEND_ACTIVE
 	if t.Quarantined {
 		state = bpfBackendStateBACKEND_QUARANTINED
 	}
+
 	return target{group: group, quarantined: t.Quarantined, value: bpfBackend{
-		Address: toIP(t.Address), Port: toBE16(t.Number), Protocol: protocol, Cluster: addressSpace, Owner: t.ClusterID,
+		Address: toIP(t.Address), Port: toBE16(t.Number), Protocol: protocol,
+		Cluster: addressSpace, Owner: t.ClusterID,
 		State: uint8(state),
 	}}, nil
 }

@@ -39,10 +39,12 @@ func OpenDeparture(pinDir, cgroup string) (_ *Departure, err error) {
 			return nil, fmt.Errorf("open the map %s: %w", name, err)
 		}
 	}
+
 	for _, e := range tableOf[bpfEndpointKey, bpfEndpoint](d, bpfMapEndpoints).all(&err) {
 		d.own = e.Owner
 		break
 	}
+
 	if err != nil {
 		d.Close()
 		return nil, err
@@ -129,7 +131,9 @@ func (d *Departure) YieldToKubeProxy() error {
 
 // rewrite changes the frontends that have a local backend. A port with an access
 // control has none in the kernel, and so stays with the proxy.
-func (d *Departure) rewrite(name string, change func(bpfFrontendKey, *bpfFrontend, bpfService)) error {
+func (d *Departure) rewrite(
+	name string, change func(bpfFrontendKey, *bpfFrontend, bpfService),
+) error {
 	frontends := tableOf[bpfFrontendKey, bpfFrontend](d, name)
 	services := tableOf[uint32, bpfService](d, bpfMapServices)
 	var listing, failed error

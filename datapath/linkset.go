@@ -55,6 +55,7 @@ func (s *linkSet) attachOnly(links []int, special map[int]programPair) (attached
 	if s.current == nil {
 		s.current = s.inherited()
 	}
+
 	for _, index := range s.current {
 		if !slices.Contains(links, index) {
 			errs = append(errs, s.detach(index))

@@ -26,6 +26,7 @@ func Listeners(protocol l4.Protocol, port uint16) (bound []netip.Addr, err error
 		number = unix.IPPROTO_UDP
 		state = unix.BPF_TCP_CLOSE // not connected
 	}
+
 	for _, family := range []uint8{unix.AF_INET, unix.AF_INET6} {
 		req := nl.NewNetlinkRequest(nl.SOCK_DIAG_BY_FAMILY, unix.NLM_F_DUMP)
 		req.AddRawData(binary.NativeEndian.AppendUint32([]byte{family, number, 0, 0}, 1<<state))
@@ -46,6 +47,7 @@ func Listeners(protocol l4.Protocol, port uint16) (bound []netip.Addr, err error
 			return nil, fmt.Errorf("list sockets, which needs a kernel with CONFIG_INET_%s_DIAG: %w", protocol, err)
 		}
 	}
+
 	slices.SortFunc(bound, netip.Addr.Compare)
 	return slices.Compact(bound), nil
 }

@@ -38,6 +38,7 @@ func OpenLocalPods(pinDir string) (*LocalPods, error) {
 	} else if err != nil {
 		return nil, errors.Join(err, p.Close())
 	}
+
 	p.maps = append(p.maps, notes)
 	p.notes.m = notes
 	return p, nil
@@ -51,7 +52,9 @@ func (p *LocalPods) MayHave(a netip.Addr) bool {
 
 // Remote returns the identity at an address of another node or its pods, and the address that
 // servers see for it at this node's ports. A failed lookup gives an unknown pod.
-func (p *LocalPods) Remote(a netip.Addr, ownCluster uint8) (who identity.Number, seen netip.Addr, ok bool) {
+func (p *LocalPods) Remote(
+	a netip.Addr, ownCluster uint8,
+) (who identity.Number, seen netip.Addr, ok bool) {
 	entry, _, err := p.addresses.get(hostPrefixKey(a))
 	if err != nil {
 		return identity.Unknown, a, true
@@ -80,7 +83,8 @@ func (p *LocalPods) Behind(client, proxy netip.AddrPort) (pod identity.Number, o
 	}
 
 	note, found, _ := p.notes.get(bpfNatTuple{
-		Src: toIP(client.Addr()), Sport: toBE16(client.Port()), Dst: toIP(proxy.Addr()), Dport: toBE16(proxy.Port()),
+		Src: toIP(client.Addr()), Sport: toBE16(client.Port()), Dst: toIP(proxy.Addr()),
+		Dport:    toBE16(proxy.Port()),
 		Protocol: unix.IPPROTO_TCP, Cluster: uint8(bpfNoteSpaceNOTE_PROXIED),
 	})
 	return identity.Number(note.Origin &^ senderFlags), !found || note.Origin != 0

@@ -88,15 +88,18 @@ func enlarge(m **ebpf.Map, pinDir, name string, cpus int) error {
 			return nil
 		}
 		large, err = ebpf.NewMap(&ebpf.MapSpec{
-			Name: name, Type: small.Type(), KeySize: small.KeySize(), ValueSize: small.ValueSize(), MaxEntries: size,
+			Name: name, Type: small.Type(), KeySize: small.KeySize(),
+			ValueSize: small.ValueSize(), MaxEntries: size,
 		})
 		if err == nil {
 			_, _ = copyMap(large, small) // It can fail under churn, and forwarding needs no entry.
 			err = large.Pin(path)
 		}
 	}
+
 	if err != nil {
-		return errors.Join(fmt.Errorf("size map %s for %d CPUs: %w", name, cpus, err), large.Close())
+		return errors.Join(fmt.Errorf("size map %s for %d CPUs: %w",
+			name, cpus, err), large.Close())
 	}
 	*m = large
 	return small.Close()

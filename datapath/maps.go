@@ -85,8 +85,9 @@ func OpenMaps(pinDir string) (*Maps, error) {
 	for name, m := range map[string]**ebpf.Map{
 		bpfMapAddresses: &all.Addresses, bpfMapEndpoints: &all.Endpoints, bpfMapNodes: &all.Nodes,
 		bpfMapFrontends: &all.Frontends, bpfMapServices: &all.Services, bpfMapSlots: &all.Slots,
-		bpfMapBackends: &all.Backends, bpfMapDrops: &all.Drops, bpfMapOutsideFrontends: &all.OutsideFrontends,
-		bpfMapSources: &all.Sources,
+		bpfMapBackends: &all.Backends, bpfMapDrops: &all.Drops,
+		bpfMapOutsideFrontends: &all.OutsideFrontends,
+		bpfMapSources:          &all.Sources,
 	} {
 		var err error
 		if *m, err = ebpf.LoadPinnedMap(filepath.Join(pinDir, name), opts); err != nil {
@@ -188,7 +189,10 @@ type AddressEntry struct {
 }
 
 func newAddressEntry(k bpfAddressKey, v bpfAddress) AddressEntry {
-	e := AddressEntry{Prefix: k.prefix(), Identity: identity.Number(v.Identity), Owner: identity.ClusterID(v.Owner)}
+	e := AddressEntry{
+		Prefix: k.prefix(), Identity: identity.Number(v.Identity),
+		Owner: identity.ClusterID(v.Owner),
+	}
 	switch bpfAddressKind(v.Kind) {
 	case bpfAddressKindADDRESS_REMOTE:
 		e.Tunnel = v.Tunnel.addr()
@@ -271,18 +275,22 @@ func (m *Maps) ListFrontends() (entries []FrontendEntry, err error) {
 				continue
 			}
 			key := lb.FrontendKey{
-				Address: k.Address.addr(), Port: toBE16(k.Port), Protocol: fromProtocol(k.Protocol), Outside: outside,
+				Address: k.Address.addr(), Port: toBE16(k.Port),
+				Protocol: fromProtocol(k.Protocol), Outside: outside,
 				Redirect: k.Cluster == redirectSpace,
 			}
 			entries = append(entries, frontendEntry(key, v))
 		}
 	}
+
 	if err == nil {
 		err = errors.Join(m.addSources(entries), m.addAllBackends(entries))
 	}
+
 	if err != nil {
 		return nil, err
 	}
+
 	slices.SortStableFunc(entries, func(a, b FrontendEntry) int {
 		return cmp.Or(a.Address.Compare(b.Address), cmp.Compare(a.Port, b.Port), cmp.Compare(a.Protocol, b.Protocol))
 	})
@@ -310,7 +318,8 @@ func (m *Maps) FindFrontends(keys ...lb.FrontendKey) (entries []FrontendEntry, e
 
 func frontendEntry(key lb.FrontendKey, v bpfFrontend) FrontendEntry {
 	e := FrontendEntry{
-		FrontendKey: key, Service: v.Service, Owner: identity.ClusterID(v.Owner), Affinity: fromAffinity(v.Affinity),
+		FrontendKey: key, Service: v.Service, Owner: identity.ClusterID(v.Owner),
+		Affinity:        fromAffinity(v.Affinity),
 		L7:              (v.l7() || v.Flags&uint8(bpfFrontendFlagFRONTEND_L7TARGET) != 0) && v.Draining == 0,
 		SessionAffinity: v.SessionSeconds,
 	}
@@ -349,10 +358,12 @@ func (m *Maps) CountBackends(key lb.FrontendKey) (n int, err error) {
 	if err != nil {
 		return 0, err
 	}
+
 	frontend, ok, err := m.frontendsOf(id.outside).get(id.bpfFrontendKey)
 	if err != nil || !ok {
 		return 0, err
 	}
+
 	record, _, err := m.services.get(frontend.Service)
 	for _, count := range record.Count {
 		n += int(count)
@@ -366,6 +377,7 @@ func (m *Maps) Memory() (bytes uint64, err error) {
 	for _, l := range m.lazy {
 		all = append(all, l.m.Load())
 	}
+
 	for _, bm := range all {
 		if bm == nil {
 			continue // It is lazy, or OpenMaps has not opened it.
@@ -386,6 +398,7 @@ func (m *Maps) addBackends(e *FrontendEntry) error {
 	if err != nil {
 		return err
 	}
+
 	for group, count := range record.Count {
 		active, err := m.listSlots(e.Service, group, 0, count)
 		if err != nil {
@@ -398,6 +411,7 @@ func (m *Maps) addBackends(e *FrontendEntry) error {
 		e.Backends = append(e.Backends, active...)
 		e.Quarantined = append(e.Quarantined, quarantined...)
 	}
+
 	if record.Count == [groups]uint32{} && len(e.Quarantined) > 0 {
 		e.Backends = e.Quarantined
 		e.Quarantined = nil
@@ -407,7 +421,9 @@ func (m *Maps) addBackends(e *FrontendEntry) error {
 }
 
 // listSlots returns the backends in n slots, starting at first.
-func (m *Maps) listSlots(service uint32, group int, first, n uint32) (entries []BackendEntry, err error) {
+func (m *Maps) listSlots(
+	service uint32, group int, first, n uint32,
+) (entries []BackendEntry, err error) {
 	for i := range n {
 		entry, ok, err := m.backendAt(slotKey(service, group, int(first+i)))
 		if err != nil {
@@ -431,6 +447,7 @@ func (m *Maps) backendAt(slot bpfSlotKey) (BackendEntry, bool, error) {
 	}
 	return BackendEntry{
 		ID: id, Slot: slot.Index, Local: slot.Group == uint8(bpfBackendGroupGROUP_LOCAL),
-		Address: netip.AddrPortFrom(b.Address.addr(), toBE16(b.Port)), Owner: identity.ClusterID(b.Owner),
+		Address: netip.AddrPortFrom(b.Address.addr(), toBE16(b.Port)),
+		Owner:   identity.ClusterID(b.Owner),
 	}, true, nil
 }

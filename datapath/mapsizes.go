@@ -81,12 +81,14 @@ func (d *Datapath) MapUsage(addresses int) []MapUsage {
 	b := d.balancer
 	b.mu.Lock()
 	defer b.mu.Unlock()
+
 	outside := 0
 	for key := range b.frontends {
 		if key.outside {
 			outside++
 		}
 	}
+
 	return []MapUsage{
 		{"addresses", addresses, int(d.Maps.addresses.m.MaxEntries())},
 		{"backends", b.backendIDs.len, int(d.Maps.backends.m.MaxEntries())},
@@ -126,6 +128,7 @@ func resizeMap(want *ebpf.MapSpec, path string, log *slog.Logger) error {
 	if spec.MaxEntries == want.MaxEntries || spec.Compatible(old) != nil {
 		return nil // Loading reports a different layout.
 	}
+
 	spec.MaxEntries = want.MaxEntries
 	spec.Pinning = ebpf.PinNone
 	resized, err := ebpf.NewMap(spec)
@@ -140,9 +143,11 @@ func resizeMap(want *ebpf.MapSpec, path string, log *slog.Logger) error {
 		want.MaxEntries = old.MaxEntries()
 		return nil
 	}
+
 	if err != nil {
 		return err
 	}
+
 	// Renaming replaces the pin atomically. A bpffs name cannot contain a dot.
 	temporary := path + "_resized"
 	if err := os.Remove(temporary); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -189,9 +194,11 @@ func unpinIfDifferent(spec *ebpf.CollectionSpec, pinDir string, names []string) 
 		fit = fit && err == nil && spec.Maps[name].Compatible(m) == nil
 		_ = m.Close()
 	}
+
 	if fit {
 		return nil
 	}
+
 	for _, name := range names {
 		if err := os.Remove(filepath.Join(pinDir, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return fmt.Errorf("replace map %s: %w", name, err)

@@ -32,6 +32,7 @@ func (d *Datapath) configureMasquerade(cfg Config, maps *bpfMaps, variables map[
 	if cfg.Masquerade == nil || cfg.Chained {
 		return nil
 	}
+
 	d.masqueradeIPs = maps.MasqueradeIps
 	variables["masquerading"] = uint8(1)
 	variables["masquerade_pod_mtu"] = uint16(cfg.PodMTU)
@@ -39,6 +40,7 @@ func (d *Datapath) configureMasquerade(cfg Config, maps *bpfMaps, variables map[
 	for _, p := range slices.Concat(metadataServices, cfg.Masquerade.Exclude) {
 		excluded[toPrefixKey(p)] = 1
 	}
+
 	if err := replaceEntries(maps.Unmasqueraded, excluded); err != nil {
 		return fmt.Errorf("write the destinations that are not masqueraded: %w", err)
 	}
@@ -51,6 +53,7 @@ func (d *Datapath) masqueradeOn(links []nodeLink, served []int) error {
 	if d.masqueradeIPs == nil {
 		return nil
 	}
+
 	entries := map[bpfNextHopKey]bpfIpAddr{}
 	for _, l := range links {
 		a := l.Attrs()
@@ -62,10 +65,12 @@ func (d *Datapath) masqueradeOn(links []nodeLink, served []int) error {
 			entries[bpfNextHopKey{PrefixLen: key.PrefixLen, Link: uint32(a.Index), Address: key.Address}] = toIP(source)
 		}
 	}
+
 	var reason *string
 	if len(entries) == 0 {
 		reason = new("no Ethernet interface outside VRFs has an IPv4 address, or exactly one global IPv6 address")
 	}
+
 	d.masqueradeOff.Store(reason)
 	if err := replaceEntries(d.masqueradeIPs, entries); err != nil {
 		return fmt.Errorf("write the source addresses for masquerading: %w", err)
@@ -93,6 +98,7 @@ func masqueradeSources(addresses []netip.Prefix) map[netip.Prefix]netip.Addr {
 			sources[p.Masked()] = addresses[first].Addr()
 		}
 	}
+
 	if len(v6) == 1 {
 		sources[netip.PrefixFrom(netip.IPv6Unspecified(), 0)] = v6[0]
 	}
@@ -109,6 +115,7 @@ func replaceEntries[K, V comparable](m *ebpf.Map, want map[K]V) (err error) {
 			err = t.write(key, value)
 		}
 	}
+
 	for key := range have {
 		if _, ok := want[key]; err == nil && !ok {
 			err = t.del(key)

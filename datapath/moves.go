@@ -127,6 +127,7 @@ func (m *AddressMap) settle(
 ) (bool, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	prefix := netip.PrefixFrom(a, a.BitLen())
 	key := toPrefixKey(prefix)
 	value, ok, err := m.t.get(key)
@@ -139,6 +140,7 @@ func (m *AddressMap) settle(
 	if !force {
 		return false, nil
 	}
+
 	row, ok := lookup(prefix)
 	if !ok {
 		err = m.remove(key)

@@ -27,7 +27,8 @@ const (
 
 func nameCountersSpec() *ebpf.MapSpec {
 	return &ebpf.MapSpec{
-		Name: nameCountersMap, Type: ebpf.Array, KeySize: 4, ValueSize: 8, MaxEntries: 16, Flags: unix.BPF_F_MMAPABLE,
+		Name: nameCountersMap, Type: ebpf.Array, KeySize: 4, ValueSize: 8, MaxEntries: 16,
+		Flags: unix.BPF_F_MMAPABLE,
 	}
 }
 

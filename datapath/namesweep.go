@@ -45,34 +45,41 @@ func (t *nameTable[K, V]) sweep(needy uint32) (usage Usage, err error) {
 	if err := t.view.counters.open(); err != nil {
 		return usage, err
 	}
+
 	t.mu.Lock()
 	added := t.view.counters.get(t.added)
 	clock := t.clock
 	countedBefore := maps.Clone(t.byPod)
 	t.mu.Unlock()
+
 	entries, err := t.oldestFirst()
 	ips := map[uint32]netip.Addr{} // read second, so that a new pod does not look deleted
 	for key, ep := range t.view.endpoints.scan(&err) {
 		ips[ep.Ifindex] = key.Address.addr()
 	}
+
 	if err != nil {
 		return usage, err
 	}
+
 	evicts := len(entries) > t.limit || (needy != noLink && len(entries) > t.limit/5)
 	pods, stale, err := t.classify(entries, ips, evicts)
 	if err != nil {
 		return usage, err
 	}
+
 	var evicted []*nameEntry[K]
 	if evicts {
 		evicted = overShare(pods, t.limit, needy)
 	}
+
 	counts := map[uint32]int{}
 	kept := map[judgeNamedKey]int{}
 	for _, e := range entries {
 		counts[e.peer.Link]++
 		kept[e.peer]++
 	}
+
 	for i, e := range slices.Concat(stale, evicted) {
 		if gone, err := t.removeUnlessRenewed(e); err != nil {
 			return usage, err
@@ -84,6 +91,7 @@ func (t *nameTable[K, V]) sweep(needy uint32) (usage Usage, err error) {
 			}
 		}
 	}
+
 	usage.Capacity = t.limit
 	for link, n := range counts {
 		usage.Used += n
@@ -95,17 +103,22 @@ func (t *nameTable[K, V]) sweep(needy uint32) (usage Usage, err error) {
 
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	if t.byPod == nil {
 		t.written = map[judgeNamedKey]uint64{}
 		t.retry = map[uint32]time.Time{}
 	}
+
 	for link, n := range t.byPod { // Entries from during the sweep may count twice, but never not at all.
 		counts[link] += n - countedBefore[link]
 	}
+
 	t.byPod = counts
 	t.removed = int64(added) - int64(usage.Used)
 	maps.DeleteFunc(t.byPod, func(_ uint32, n int) bool { return n == 0 })
-	maps.DeleteFunc(t.written, func(peer judgeNamedKey, at uint64) bool { return at <= clock && kept[peer] == 0 })
+	maps.DeleteFunc(t.written, func(peer judgeNamedKey, at uint64) bool {
+		return at <= clock && kept[peer] == 0
+	})
 	maps.DeleteFunc(t.retry, func(_ uint32, at time.Time) bool { return time.Now().After(at) })
 	return usage, nil
 }
@@ -135,11 +148,13 @@ func (t *nameTable[K, V]) oldestFirst() (entries []*nameEntry[K], err error) {
 		e.peer, e.until = t.describe(&e.key, &value)
 		entries = append(entries, e)
 	}
+
 	t.mu.Lock()
 	for _, e := range entries {
 		e.written = t.written[e.peer]
 	}
 	t.mu.Unlock()
+
 	slices.SortFunc(entries, func(a, b *nameEntry[K]) int {
 		return cmp.Or(cmp.Compare(a.written, b.written), cmp.Compare(a.until, b.until))
 	})
@@ -158,6 +173,7 @@ func (t *nameTable[K, V]) classify(
 	for _, e := range entries {
 		began[e.peer] = never
 	}
+
 	if evicts || slices.ContainsFunc(entries, expired) {
 		err = t.view.eachConnection(func(q question) {
 			if q.Direction == uint8(policy.Egress) && q.Began < began[q.Peer] {
@@ -165,10 +181,12 @@ func (t *nameTable[K, V]) classify(
 			}
 		})
 	}
+
 	pods = map[uint32]*podNames[K]{}
 	for link := range ips {
 		pods[link] = &podNames[K]{}
 	}
+
 	names := map[judgeNamedKey]int{}
 	for _, e := range entries {
 		pod := pods[e.peer.Link]
@@ -191,7 +209,9 @@ func (t *nameTable[K, V]) classify(
 // overShare returns the entries to evict. All pods have the same share: the largest
 // that leaves one more share free. A pod that exceeds it, or needs room, keeps 7/8
 // of it, so that sweeps are rare.
-func overShare[K any](pods map[uint32]*podNames[K], limit int, needy uint32) (evicted []*nameEntry[K]) {
+func overShare[K any](
+	pods map[uint32]*podNames[K], limit int, needy uint32,
+) (evicted []*nameEntry[K]) {
 	share := sort.Search(limit/4, func(below int) bool {
 		total := below + 1
 		for _, p := range pods {

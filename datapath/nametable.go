@@ -43,7 +43,8 @@ func nameLimit(cpus int) int { return usableEntries(namedMax-256, cpus) }
 type overShareError struct{ entries int }
 
 func (e overShareError) Error() string {
-	return fmt.Sprintf("the pod has used up its share of the node's FQDN addresses, with %d in use", e.entries)
+	return fmt.Sprintf("the pod has used up its share of the node's FQDN addresses, with %d in use",
+		e.entries)
 }
 
 // OverShare identifies the error to the proxy, which does not import this package.
@@ -67,14 +68,17 @@ func (t *nameTable[K, V]) update(key K, change func(V) V) error {
 func (t *nameTable[K, V]) sweepAndUpdate(key K, peer judgeNamedKey, change func(V) V) error {
 	t.sweepMu.Lock()
 	defer t.sweepMu.Unlock()
+
 	err := t.tryUpdate(key, peer, change) // The previous holder may have swept.
 	if !isOverShare(err) || !t.maySweep(peer.Link) {
 		return err
 	}
+
 	began := time.Now()
 	if _, err := t.sweep(peer.Link); err != nil {
 		return err
 	}
+
 	err = t.tryUpdate(key, peer, change)
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -94,14 +98,17 @@ func (t *nameTable[K, V]) maySweep(link uint32) bool {
 func (t *nameTable[K, V]) tryUpdate(key K, peer judgeNamedKey, change func(V) V) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	before, exists, err := t.get(key)
 	if err != nil {
 		return err
 	}
+
 	// An inherited map may be full, and then even replacing an entry evicts others.
 	if t.byPod == nil || (!exists && t.room(peer.Link) <= 0) {
 		return overShareError{t.byPod[peer.Link]}
 	}
+
 	t.clock++
 	t.written[peer] = t.clock
 	after := change(before)
@@ -111,6 +118,7 @@ func (t *nameTable[K, V]) tryUpdate(key K, peer judgeNamedKey, change func(V) V)
 	if err := t.write(key, after); err != nil || exists {
 		return err
 	}
+
 	t.byPod[peer.Link]++
 	t.view.counters.add(t.added, 1)
 	return nil

@@ -83,6 +83,7 @@ func (n *Native) configure(cfg Config, all *bpfMaps, variables map[string]any) e
 	if !cfg.NativeRouting || cfg.Chained || cfg.UnderlayIndex == 0 {
 		return nil
 	}
+
 	link, err := netlink.LinkByIndex(cfg.UnderlayIndex)
 	if err != nil {
 		return fmt.Errorf("find the underlay interface, device %d: %w", cfg.UnderlayIndex, err)
@@ -90,6 +91,7 @@ func (n *Native) configure(cfg Config, all *bpfMaps, variables map[string]any) e
 	if link.Attrs().EncapType != "ether" {
 		return nil
 	}
+
 	n.link = cfg.UnderlayIndex
 	variables["native_ifindex"] = uint32(cfg.UnderlayIndex)
 	n.paths.m = all.NativePaths
@@ -126,6 +128,7 @@ func (n *Native) SetPath(node netip.Addr, path NativePath) error {
 			}
 		}
 	}
+
 	if path == (NativePath{}) {
 		delete(n.sides, node)
 		return n.paths.del(toIP(node))
@@ -136,6 +139,7 @@ func (n *Native) SetPath(node netip.Addr, path NativePath) error {
 	if err := unix.ClockGettime(unix.CLOCK_MONOTONIC, &now); err != nil {
 		return fmt.Errorf("read the monotonic clock: %w", err)
 	}
+
 	value := bpfNativePath{Macs: path.Hop, Generation: path.Generation}
 	for i, expires := range path.Expires {
 		if left := time.Until(expires); left > 0 {
@@ -170,12 +174,14 @@ func (n *Native) SetSources(node netip.Addr, pods map[netip.Addr]identity.Number
 			failed = err
 		}
 	}
+
 	for ip, id := range pods {
 		keys = append(keys, toIP(ip))
 		if err := n.sources.put(toIP(ip), bpfNativeSource{Node: toIP(node), Identity: uint32(id)}); err != nil {
 			failed = err
 		}
 	}
+
 	n.announced[node] = keys
 	if len(keys) == 0 {
 		delete(n.announced, node)

@@ -37,9 +37,11 @@ func (h *nextHops) lookup(node netip.Addr) (NextHop, error) {
 			return NextHop{}, err
 		}
 	}
+
 	if hop, ok := h.nodes[node]; ok {
 		return hop, nil
 	}
+
 	routes, err := h.handle.RouteGetWithOptions(node.AsSlice(), &netlink.RouteGetOptions{SrcAddr: h.self.AsSlice()})
 	if err != nil {
 		return NextHop{}, fmt.Errorf("look up the route to the node: %w", err)
@@ -47,10 +49,12 @@ func (h *nextHops) lookup(node netip.Addr) (NextHop, error) {
 	if len(routes) == 0 || routes[0].LinkIndex != h.link {
 		return NextHop{}, errors.New("the route to the node does not use the interface that has this node's IP")
 	}
+
 	gateway := routes[0].Gw
 	if via, ok := routes[0].Via.(*netlink.Via); ok { // RFC 8950
 		gateway = via.Addr
 	}
+
 	next := orElse(fromNetIP(gateway), node)
 	hop, ok := h.neighbors[next]
 	if !ok {
@@ -65,10 +69,12 @@ func (h *nextHops) refresh() error {
 	if err != nil {
 		return fmt.Errorf("find the underlay interface: %w", err)
 	}
+
 	all, err := Dump(func() ([]netlink.Neigh, error) { return h.handle.NeighList(h.link, netlink.FAMILY_ALL) })
 	if err != nil {
 		return fmt.Errorf("list the neighbors of %s: %w", link.Attrs().Name, err)
 	}
+
 	h.read = time.Now()
 	h.neighbors = map[netip.Addr]NextHop{}
 	h.nodes = map[netip.Addr]NextHop{}

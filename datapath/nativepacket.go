@@ -61,6 +61,7 @@ func (m NativeMessage) packet(from netip.Addr) []byte {
 		be.PutUint16(body, cmp.Or(m.Flow.Source.Port(), uint16(bpfEchoPortECHO_PORT)))
 		be.PutUint16(body[2:], cmp.Or(m.Flow.Port, uint16(bpfEchoPortECHO_PORT)))
 	}
+
 	protocol := uint8(unix.IPPROTO_UDP)
 	checksum := body[6:]
 	switch {
@@ -96,7 +97,11 @@ func parseNativeRecord(raw []byte) (m NativeMessage, ok bool) {
 	if err != nil {
 		return m, false
 	}
-	m = NativeMessage{Peer: netip.AddrFrom16(record.Source.Bytes).Unmap(), Size: int(record.Len), Payload: raw[n:]}
+
+	m = NativeMessage{
+		Peer: netip.AddrFrom16(record.Source.Bytes).Unmap(), Size: int(record.Len),
+		Payload: raw[n:],
+	}
 	if bpfNativeOrigin(record.Origin) == bpfNativeOriginNATIVE_SAMPLE {
 		var s struct {
 			Node     [16]byte
@@ -105,8 +110,12 @@ func parseNativeRecord(raw []byte) (m NativeMessage, ok bool) {
 		if _, err := binary.Decode(m.Payload, binary.BigEndian, &s); err != nil {
 			return m, false
 		}
-		m = NativeMessage{Peer: netip.AddrFrom16(s.Node).Unmap(), Flow: NativeFlow{netip.AddrPortFrom(m.Peer, s.From), s.To}, Sample: true}
+		m = NativeMessage{
+			Peer: netip.AddrFrom16(s.Node).Unmap(),
+			Flow: NativeFlow{netip.AddrPortFrom(m.Peer, s.From), s.To}, Sample: true,
+		}
 	}
+
 	switch {
 	case bpfNativeOrigin(record.Origin) == bpfNativeOriginNATIVE_TUNNEL:
 		m.Carrier = NativeTunnel

@@ -52,6 +52,7 @@ func (s *NativeSocket) open(n *Native) (err error) {
 		}
 		_ = unix.SetsockoptInt(*fd, unix.SOL_SOCKET, unix.SO_SNDBUFFORCE, nativeSendBuffer) // The default fits a small cluster.
 	}
+
 	tag := uint32(answerTag)
 	if err := unix.SetsockoptInt(s.probeFD, unix.SOL_SOCKET, unix.SO_PRIORITY, int(int32(tag))); err != nil {
 		return err
@@ -62,6 +63,7 @@ func (s *NativeSocket) open(n *Native) (err error) {
 	if s.reader, err = ringbuf.NewReader(n.messages); err != nil {
 		return err
 	}
+
 	s.reader.SetDeadline(time.Now())
 	var stale ringbuf.Record
 	for range s.reader.AvailableBytes() / NativeShort {
@@ -96,9 +98,11 @@ func (s *NativeSocket) Send(m NativeMessage, hop NextHop) error {
 	if from.Is4() != m.Peer.Is4() {
 		from = s.sides[1]
 	}
+
 	if !from.IsValid() {
 		return fmt.Errorf("this node has no %s pod CIDR", family.name)
 	}
+
 	fd := s.tunnelFD
 	to := &unix.SockaddrLinklayer{Protocol: toBE16(family.etherType), Ifindex: s.tunnel}
 	if m.Carrier != NativeTunnel {
@@ -106,6 +110,7 @@ func (s *NativeSocket) Send(m NativeMessage, hop NextHop) error {
 		to.Ifindex = s.hops.link
 		to.Halen = uint8(copy(to.Addr[:], hop[:len(hop)/2]))
 	}
+
 	err := unix.Sendto(fd, m.packet(from), 0, to)
 	if err != nil && !errors.Is(err, unix.ENOBUFS) { // ENOBUFS is ordinary packet loss.
 		return fmt.Errorf("send an %s probe: %w", family.name, err)
@@ -130,6 +135,7 @@ func (s *NativeSocket) Receive(ctx context.Context, handle func(NativeMessage)) 
 			handle(m)
 		}
 	}
+
 	if ctx.Err() != nil {
 		return nil
 	}

@@ -50,7 +50,8 @@ func freePorts() (portRange, error) {
 	}
 	var low, high uint16
 	if _, err := fmt.Sscan(string(text), &low, &high); err != nil {
-		return portRange{}, fmt.Errorf("read the ephemeral port range: %s contains %q: %w", path, text, err)
+		return portRange{}, fmt.Errorf("read the ephemeral port range: %s contains %q: %w",
+			path, text, err)
 	}
 	return portsBeside(low, high), nil
 }
@@ -82,12 +83,15 @@ func (p *natPorts) follow() error {
 	if before := p.current.Load(); err != nil || (before != nil && *before == free) {
 		return err
 	}
+
 	for use, r := range map[bpfNatPortUse]portRange{
-		bpfNatPortUseNAT_PORTS_POD_SIDE: free, bpfNatPortUseNAT_PORTS_MASQUERADE: masqueradePorts(free),
+		bpfNatPortUseNAT_PORTS_POD_SIDE:   free,
+		bpfNatPortUseNAT_PORTS_MASQUERADE: masqueradePorts(free),
 	} {
 		key := uint32(bpfSettingSETTING_NAT_PORTS) + uint32(use)
 		err = errors.Join(err, p.ranges.put(key, bpfNatPortRange{First: r.first, Count: r.count}))
 	}
+
 	if err == nil {
 		p.current.Store(&free)
 	}
@@ -104,6 +108,7 @@ func (d *Datapath) portProblems() (problems []string) {
 		problems = append(problems, fmt.Sprintf("%sit needs the ports below the sysctl net.ipv4.ip_local_port_range, "+
 			"which must start at %d or higher", masqueradeIsOff, firstUserPort+minNATPorts))
 	}
+
 	// The flag itself stays set after the last external frontend.
 	if free.count < fewNATPorts && slices.Contains(d.balancer.neededFlags(), &d.outsideUsed) {
 		shared := ""

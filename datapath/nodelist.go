@@ -23,8 +23,9 @@ type NodeEntry struct {
 }
 
 var nodeModes = map[bpfNodeMode]identity.TunnelMode{
-	bpfNodeModeNODE_PLAIN: identity.TunnelPlain, bpfNodeModeNODE_WIREGUARD: identity.TunnelWireGuard,
-	bpfNodeModeNODE_CLOSED: identity.TunnelClosed,
+	bpfNodeModeNODE_PLAIN:     identity.TunnelPlain,
+	bpfNodeModeNODE_WIREGUARD: identity.TunnelWireGuard,
+	bpfNodeModeNODE_CLOSED:    identity.TunnelClosed,
 }
 
 // EncryptedNodeIPs returns the IPs of peers' nodes to which pods' packets take an encrypted tunnel,

@@ -43,7 +43,8 @@ func newTunnelMap(maps *Maps, node netip.Addr, mtu int) *TunnelMap {
 	return &TunnelMap{
 		t: &maps.nodes, aliases: &maps.aliases, ranges: newRangeMap(maps), node: node, mtu: mtu,
 		compact: &maps.compact, dualPeers: maps.lazy[dualPeersMap],
-		owners: make(map[bpfNodeKey]identity.NodeName), nodes: make(map[identity.NodeName][]bpfNodeKey),
+		owners: make(map[bpfNodeKey]identity.NodeName),
+		nodes:  make(map[identity.NodeName][]bpfNodeKey),
 	}
 }
 
@@ -58,18 +59,23 @@ func (m *TunnelMap) Update(_ context.Context, t identity.Tunnel) error {
 	if err != nil {
 		return fmt.Errorf("tunnel to node %s: %w", t.NodeName(), err)
 	}
+
 	aliases, err := aliasesOf(t)
 	if err != nil {
 		return fmt.Errorf("tunnel to node %s: %w", t.NodeName(), err)
 	}
 	keys := tunnelKeys(t)
 	ranges := rangesOf(t)
+
+	// A node has no tunnel to itself.
 	if t.Self || t.Address.Unmap() == m.node {
 		keys = nil
 		ranges = nodeRanges{}
 	}
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	name := t.NodeName()
 	if len(t.Dual) > 0 {
 		value.Flags |= uint8(bpfNodeFlagNODE_DUAL)
@@ -77,9 +83,11 @@ func (m *TunnelMap) Update(_ context.Context, t identity.Tunnel) error {
 			return err
 		}
 	}
+
 	if err := m.ranges.put(name, ranges); err != nil {
 		return err
 	}
+
 	if t.AddressAliased || slices.ContainsFunc(t.Ranges, func(a identity.Alias) bool { return a.Local != a.Real }) {
 		value.Flags |= uint8(bpfNodeFlagNODE_RANGES)
 	} else if aliases != (bpfNodeAliases{}) && keys != nil {
@@ -88,6 +96,7 @@ func (m *TunnelMap) Update(_ context.Context, t identity.Tunnel) error {
 			return err
 		}
 	}
+
 	// The underlay address comes last. Its entry enables sending, so responses
 	// are already accepted by then.
 	for _, key := range keys {
@@ -126,8 +135,10 @@ func (m *TunnelMap) Prune(
 			keep[key] = true
 		}
 	}
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	var err error
 	var stale []bpfNodeKey
 	for k, v := range m.t.scan(&err) {
@@ -135,6 +146,7 @@ func (m *TunnelMap) Prune(
 			stale = append(stale, k)
 		}
 	}
+
 	errs := []error{err, m.ranges.prune(ranges, synced)}
 	for _, k := range stale {
 		delete(m.owners, k)
@@ -144,11 +156,14 @@ func (m *TunnelMap) Prune(
 }
 
 // retain removes all of a node's entries except keys.
-func (m *TunnelMap) retain(name identity.NodeName, cluster identity.ClusterID, keys []bpfNodeKey) error {
+func (m *TunnelMap) retain(
+	name identity.NodeName, cluster identity.ClusterID, keys []bpfNodeKey,
+) error {
 	wanted := make(map[bpfNodeKey]bool)
 	for _, key := range keys {
 		wanted[key] = true
 	}
+
 	var left []bpfNodeKey
 	var errs []error
 	for _, key := range m.nodes[name] {
@@ -162,6 +177,7 @@ func (m *TunnelMap) retain(name identity.NodeName, cluster identity.ClusterID, k
 			errs = append(errs, err)
 		}
 	}
+
 	m.nodes[name] = left
 	if len(left) == 0 {
 		delete(m.nodes, name)
@@ -170,14 +186,18 @@ func (m *TunnelMap) retain(name identity.NodeName, cluster identity.ClusterID, k
 }
 
 // remove deletes a node's entry, unless another node now owns it.
-func (m *TunnelMap) remove(key bpfNodeKey, name identity.NodeName, cluster identity.ClusterID) error {
+func (m *TunnelMap) remove(
+	key bpfNodeKey, name identity.NodeName, cluster identity.ClusterID,
+) error {
 	if owner, ok := m.owners[key]; ok && owner != name {
 		return nil
 	}
+
 	value, ok, err := m.t.get(key)
 	if err != nil {
 		return err
 	}
+
 	if ok && value.Cluster == uint8(cluster) {
 		if err := m.del(key); err != nil {
 			return err
@@ -206,9 +226,14 @@ func (m *TunnelMap) entry(t identity.Tunnel) (bpfNode, error) {
 		return bpfNode{}, errors.New("it has no address on the underlay")
 	}
 	if t.MTU < 0 || t.MTU > math.MaxUint16 {
-		return bpfNode{}, fmt.Errorf("an MTU of %d bytes is not between 0 and %d", t.MTU, math.MaxUint16)
+		return bpfNode{}, fmt.Errorf("an MTU of %d bytes is not between 0 and %d",
+			t.MTU, math.MaxUint16)
 	}
-	value := bpfNode{Cluster: uint8(t.ClusterID), Mtu: uint16(m.mtu), VxlanPort: t.VXLANPort, Address: toIP(t.Address)}
+
+	value := bpfNode{
+		Cluster: uint8(t.ClusterID), Mtu: uint16(m.mtu), VxlanPort: t.VXLANPort,
+		Address: toIP(t.Address),
+	}
 	value.KnownAs = uint8(t.IDAlias.KnownAs)
 	value.Flags = nodeFlags06 | limitFlag06(t)
 	if t.Either {
@@ -229,6 +254,7 @@ func (m *TunnelMap) entry(t identity.Tunnel) (bpfNode, error) {
 	if t.MTU != 0 {
 		value.Mtu = uint16(min(t.MTU, m.mtu))
 	}
+
 	switch t.Mode {
 	case identity.TunnelPlain:
 		value.Mode = uint8(bpfNodeModeNODE_PLAIN)

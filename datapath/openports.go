@@ -35,6 +35,7 @@ func (m *ScopeMap) SetOpenPorts(ports Exports, complete bool) error {
 	if !complete {
 		want = o.words
 	}
+
 	for port := range ports {
 		index := port.number / 64
 		if port.protocol == unix.IPPROTO_UDP {

@@ -33,7 +33,8 @@ func (m *AddressMap) putOtherFamily(a identity.Address) error {
 	key := otherFamilyKey(a.NodeAddress)
 	m.dropInherited(key)
 	return m.t.put(key, bpfAddress{
-		Identity: uint32(a.Identity), Owner: uint8(a.ClusterID), Kind: uint8(bpfAddressKindADDRESS_REMOTE),
+		Identity: uint32(a.Identity), Owner: uint8(a.ClusterID),
+		Kind:      uint8(bpfAddressKindADDRESS_REMOTE),
 		PrefixLen: uint8(key.PrefixLen), Tunnel: toIP(a.Prefix.Addr()),
 	})
 }

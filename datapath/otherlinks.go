@@ -55,6 +55,7 @@ func (d *Datapath) programsForOthers(links []nodeLink, served []int) (
 	for _, index := range served {
 		covered[index] = true
 	}
+
 	hasPolicy := d.policies.coversNode.Load()
 	plain := programPair{d.otherLinks.ToPlainLink, d.otherLinks.FromPlainLink}
 	if hasPolicy {

@@ -23,13 +23,16 @@ func (d *Datapath) loadOutside(cfg Config, variables map[string]any, l *loader) 
 	if cfg.UnderlayIndex == 0 {
 		return nil
 	}
+
 	link, err := netlink.LinkByIndex(cfg.UnderlayIndex)
 	if err != nil {
 		return fmt.Errorf("find the underlay interface, device %d: %w", cfg.UnderlayIndex, err)
 	}
+
 	if linkHeaders[link.Attrs().EncapType] == ethernetHeader {
 		d.underlay = cfg.UnderlayIndex
 	}
+
 	if err := l.load(&d.outside, _OutsideBytes, variables); err != nil {
 		return err
 	}
@@ -45,6 +48,7 @@ func (d *Datapath) loadOutside(cfg Config, variables map[string]any, l *loader) 
 	if cfg.Chained || (cfg.L3Interfaces == "" && d.underlay != 0) {
 		return nil
 	}
+
 	d.l3Names = strings.Fields(cfg.L3Interfaces)
 	d.underlayIndex = cfg.UnderlayIndex
 	return l.load(&d.outsideL3, _OutsideL3Bytes, variables)
@@ -54,7 +58,8 @@ func (d *Datapath) loadOutside(cfg Config, variables map[string]any, l *loader) 
 // from any that a previous agent used, and then serves the other interfaces.
 func (d *Datapath) attachOutside(cfg Config) error {
 	d.serving = linkSet{
-		attacher: &d.attacher, prefix: outsidePrefix, egress: d.outside.ToOutside, ingress: d.outside.FromOutside,
+		attacher: &d.attacher, prefix: outsidePrefix, egress: d.outside.ToOutside,
+		ingress: d.outside.FromOutside,
 	}
 
 	var err error
@@ -66,6 +71,7 @@ func (d *Datapath) attachOutside(cfg Config) error {
 			d.attacher.move(outsideIngressName, d.underlay, ingress, d.outside.FromOutside),
 		)
 	}
+
 	if err != nil {
 		return err
 	}
@@ -84,6 +90,7 @@ func (d *Datapath) ServeLinks() ([]netip.Addr, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var serve []int
 	addresses := []netip.Addr{d.node}
 	if d.outside.FromOutside != nil {
@@ -91,12 +98,15 @@ func (d *Datapath) ServeLinks() ([]netip.Addr, error) {
 		if d.isChained { // There the programs only enforce the node firewall.
 			serve = append(serve, foreignOverlays(links)...)
 		}
-		serve = slices.DeleteFunc(serve, func(index int) bool { return index == d.underlay || index == d.tunnel })
+		serve = slices.DeleteFunc(serve, func(index int) bool {
+			return index == d.underlay || index == d.tunnel
+		})
 		addresses = nodeAddresses(links)
 		if !slices.Contains(addresses, d.node) {
 			addresses = append(addresses, d.node)
 		}
 	}
+
 	d.attachment.Store(attachmentOf(links, append([]int{d.underlay}, serve...), addresses))
 	// Write the addresses first: a packet to an unknown address is treated as
 	// another machine's.
@@ -136,6 +146,7 @@ func (d *Datapath) setOwnAddresses(addresses []netip.Addr) error {
 		keep[key] = true
 		errs = append(errs, d.Maps.ownAddresses.put(key, 1))
 	}
+
 	var err error
 	for key := range d.Maps.ownAddresses.all(&err) {
 		if !keep[key] {

@@ -24,7 +24,9 @@ type nodeLink struct {
 }
 
 func (l nodeLink) hasGlobalAddress() bool {
-	return slices.ContainsFunc(l.addresses, func(p netip.Prefix) bool { return p.Addr().IsGlobalUnicast() })
+	return slices.ContainsFunc(l.addresses, func(p netip.Prefix) bool {
+		return p.Addr().IsGlobalUnicast()
+	})
 }
 
 // containerBridges matches the bridges that connect only local containers and
@@ -45,6 +47,7 @@ func isUplink(l nodeLink) bool {
 		strings.HasPrefix(a.Alias, ownAlias) {
 		return false
 	}
+
 	switch l.Type() {
 	case "device", "vlan", "bond", "team":
 		return true
@@ -114,10 +117,12 @@ func listNodeLinks() ([]nodeLink, error) {
 	if err != nil && !errors.Is(err, netlink.ErrDumpInterrupted) {
 		return nil, fmt.Errorf("listing links: %w", err)
 	}
+
 	found, err := netlink.AddrList(nil, netlink.FAMILY_ALL)
 	if err != nil && !errors.Is(err, netlink.ErrDumpInterrupted) {
 		return nil, fmt.Errorf("listing addresses: %w", err)
 	}
+
 	addresses := map[int][]netip.Prefix{}
 	sources := map[int][]netip.Prefix{}
 	for _, a := range found {
@@ -130,6 +135,7 @@ func listNodeLinks() ([]nodeLink, error) {
 			}
 		}
 	}
+
 	links := make([]nodeLink, len(all))
 	for i, l := range all {
 		links[i] = nodeLink{Link: l, addresses: addresses[l.Attrs().Index], sources: sources[l.Attrs().Index]}

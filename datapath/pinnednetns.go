@@ -22,11 +22,13 @@ func PinNamespace(path string) error {
 	if err := errors.Join(UnpinNamespace(path), os.MkdirAll(filepath.Dir(path), 0o700)); err != nil {
 		return err
 	}
+
 	// The mount point must be a file, and only BPF objects are files here.
 	file, err := ebpf.NewMap(&ebpf.MapSpec{Name: "netns", Type: ebpf.Array, KeySize: 4, ValueSize: 1, MaxEntries: 1})
 	if err == nil {
 		err = errors.Join(file.Pin(path), file.Close())
 	}
+
 	if err == nil {
 		err = withNamespaceRestored(func() error {
 			if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
@@ -35,8 +37,10 @@ func PinNamespace(path string) error {
 			return unix.Mount("/proc/thread-self/ns/net", path, "", unix.MS_BIND, "")
 		})
 	}
+
 	if err != nil {
-		return errors.Join(fmt.Errorf("create network namespace %s: %w", path, err), UnpinNamespace(path))
+		return errors.Join(fmt.Errorf("create network namespace %s: %w",
+			path, err), UnpinNamespace(path))
 	}
 	return nil
 }

@@ -31,21 +31,25 @@ func LookAtPodEnd(path, name string) (PodEnd, error) {
 	}
 	defer pod.Close()
 	end := PodEnd{
-		MAC: link.Attrs().HardwareAddr.String(), MTU: link.Attrs().MTU, Up: link.Attrs().OperState == netlink.OperUp,
+		MAC: link.Attrs().HardwareAddr.String(), MTU: link.Attrs().MTU,
+		Up: link.Attrs().OperState == netlink.OperUp,
 	}
 	addresses, err := Dump(func() ([]netlink.Addr, error) { return pod.AddrList(link, netlink.FAMILY_ALL) })
 	if err != nil {
 		return PodEnd{}, fmt.Errorf("listing the addresses of %s in %s: %w", name, path, err)
 	}
+
 	for _, a := range addresses {
 		if ip, ok := netip.AddrFromSlice(a.IP); ok && !ip.Unmap().IsLinkLocalUnicast() {
 			end.Addresses = append(end.Addresses, ip.Unmap())
 		}
 	}
+
 	routes, err := Dump(func() ([]netlink.Route, error) { return pod.RouteList(link, netlink.FAMILY_ALL) })
 	if err != nil {
 		return PodEnd{}, fmt.Errorf("listing the routes of %s in %s: %w", name, path, err)
 	}
+
 	for _, r := range routes {
 		if gateway, ok := netip.AddrFromSlice(r.Gw); ok && isDefault(r) {
 			end.Gateways = append(end.Gateways, gateway.Unmap())
@@ -74,7 +78,8 @@ func DeletePodEnd(path, name string) error {
 	}
 	defer pod.Close()
 	if link.Type() != "veth" {
-		return fmt.Errorf("%s in %s is a %s and not a veth, so it was not removed", name, path, link.Type())
+		return fmt.Errorf("%s in %s is a %s and not a veth, so it was not removed",
+			name, path, link.Type())
 	}
 	if err := pod.LinkDel(link); err != nil && !errors.Is(err, unix.ENODEV) {
 		return fmt.Errorf("removing %s in %s: %w", name, path, err)
@@ -94,6 +99,7 @@ func openPodEnd(path, name string) (*netlink.Handle, netlink.Link, error) {
 	if err != nil {
 		return nil, nil, fmt.Errorf("entering the network namespace %s: %w", path, err)
 	}
+
 	link, err := pod.LinkByName(name)
 	if err != nil {
 		pod.Close()

@@ -92,7 +92,8 @@ func (cfg *PodLinkConfig) validate() error {
 	case !cfg.Address.IsValid() || cfg.Address.Is4In6():
 		return fmt.Errorf("%q is not an IPv4 or IPv6 address", cfg.Address)
 	case cfg.Address6.IsValid() && (!cfg.Address.Is4() || !cfg.Address6.Is6() || cfg.Address6.Is4In6()):
-		return fmt.Errorf("%s and %s: a pod can have only one address per family", cfg.Address6, cfg.Address)
+		return fmt.Errorf("%s and %s: a pod can have only one address per family",
+			cfg.Address6, cfg.Address)
 	case cfg.hasIPv6() && cfg.MTU < minIPv6MTU:
 		return fmt.Errorf("an MTU of %d bytes is below the %d that IPv6 needs", cfg.MTU, minIPv6MTU)
 	case len(cfg.HostLink) == 0 || len(cfg.HostLink) >= unix.IFNAMSIZ:
@@ -145,6 +146,7 @@ func createPodLink(cfg PodLinkConfig) (PodLink, error) {
 	if err := cfg.validate(); err != nil {
 		return PodLink{}, err
 	}
+
 	ns, err := netns.GetFromPath(cfg.NetNS)
 	if err != nil {
 		return PodLink{}, fmt.Errorf("opening the network namespace: %w", err)
@@ -153,6 +155,7 @@ func createPodLink(cfg PodLinkConfig) (PodLink, error) {
 	if err := rejectNodeNamespace(ns); err != nil {
 		return PodLink{}, err
 	}
+
 	pod, err := netlink.NewHandleAt(ns, unix.NETLINK_ROUTE)
 	if err != nil {
 		return PodLink{}, fmt.Errorf("entering the network namespace: %w", err)
@@ -163,6 +166,7 @@ func createPodLink(cfg PodLinkConfig) (PodLink, error) {
 	if err != nil {
 		return PodLink{}, err
 	}
+
 	inner, err := pod.LinkByName(cfg.podInterface())
 	if err != nil {
 		return PodLink{}, fmt.Errorf("finding %s in the pod: %w", cfg.podInterface(), err)
@@ -185,6 +189,7 @@ func createPodLink(cfg PodLinkConfig) (PodLink, error) {
 	if err := awaitUp(&netlink.Handle{}, host.Attrs().Index); err != nil {
 		return PodLink{}, err
 	}
+
 	made := podLinkOf(host)
 	made.MAC = inner.Attrs().HardwareAddr.String()
 	made.MTU = cfg.MTU
@@ -238,7 +243,8 @@ func awaitAddresses(in *netlink.Handle, addresses []netip.Addr) error {
 				break
 			}
 			if time.Now().After(deadline) {
-				return fmt.Errorf("the pod does not have address %s yet, %s after it was set", a, upTimeout)
+				return fmt.Errorf("the pod does not have address %s yet, %s after it was set",
+					a, upTimeout)
 			}
 		}
 	}
@@ -250,7 +256,8 @@ func ensureVeth(cfg PodLinkConfig, ns netns.NsHandle, pod *netlink.Handle) (netl
 	old, err := netlink.LinkByName(cfg.HostLink)
 	if err == nil {
 		if !isPodLink(old) {
-			return nil, fmt.Errorf("link %s exists and is not Causeway's: remove or rename it", cfg.HostLink)
+			return nil, fmt.Errorf("link %s exists and is not Causeway's: remove or rename it",
+				cfg.HostLink)
 		}
 		if podLinkMatches(old, pod, cfg) {
 			return old, nil
@@ -261,8 +268,10 @@ func ensureVeth(cfg PodLinkConfig, ns netns.NsHandle, pod *netlink.Handle) (netl
 	} else if !isLinkNotFound(err) {
 		return nil, fmt.Errorf("finding link %s: %w", cfg.HostLink, err)
 	}
+
 	if _, err := pod.LinkByName(cfg.podInterface()); err == nil {
-		return nil, fmt.Errorf("the pod already has an interface %s that is not Causeway's", cfg.podInterface())
+		return nil, fmt.Errorf("the pod already has an interface %s that is not Causeway's",
+			cfg.podInterface())
 	}
 	return addVeth(cfg, ns)
 }
@@ -280,18 +289,21 @@ func addVeth(cfg PodLinkConfig, ns netns.NsHandle) (netlink.Link, error) {
 	attrs := netlink.NewLinkAttrs()
 	attrs.Name, attrs.MTU, attrs.HardwareAddr = cfg.HostLink, cfg.MTU, randomMAC()
 	veth := &netlink.Veth{
-		LinkAttrs: attrs, PeerName: cfg.podInterface(), PeerNamespace: netlink.NsFd(int(ns)), PeerMTU: uint32(cfg.MTU),
+		LinkAttrs: attrs, PeerName: cfg.podInterface(), PeerNamespace: netlink.NsFd(int(ns)),
+		PeerMTU:          uint32(cfg.MTU),
 		PeerHardwareAddr: randomMAC(),
 	}
 	if err := netlink.LinkAdd(veth); err != nil {
 		return nil, fmt.Errorf("adding veth %s: %w", cfg.HostLink, err)
 	}
+
 	link, err := netlink.LinkByName(cfg.HostLink)
 	if err != nil {
 		return nil, fmt.Errorf("finding veth %s: %w", cfg.HostLink, err)
 	}
 	if err := netlink.LinkSetAlias(link, cfg.alias()); err != nil {
-		return nil, errors.Join(fmt.Errorf("setting the alias of %s: %w", cfg.HostLink, err), netlink.LinkDel(link))
+		return nil, errors.Join(fmt.Errorf("setting the alias of %s: %w",
+			cfg.HostLink, err), netlink.LinkDel(link))
 	}
 	return link, nil
 }
@@ -313,11 +325,14 @@ type step struct {
 	do   func() error
 }
 
-func configurePodEnd(pod *netlink.Handle, inner netlink.Link, gatewayMAC net.HardwareAddr, cfg PodLinkConfig) error {
+func configurePodEnd(
+	pod *netlink.Handle, inner netlink.Link, gatewayMAC net.HardwareAddr, cfg PodLinkConfig,
+) error {
 	lo, err := pod.LinkByName("lo")
 	if err != nil {
 		return fmt.Errorf("finding lo in the pod: %w", err)
 	}
+
 	index := inner.Attrs().Index
 	steps := []step{
 		{"setting lo up", func() error { return pod.LinkSetUp(lo) }},
@@ -330,6 +345,7 @@ func configurePodEnd(pod *netlink.Handle, inner netlink.Link, gatewayMAC net.Har
 		if a.Is6() {
 			everything = netip.PrefixFrom(netip.IPv6Unspecified(), 0)
 		}
+
 		steps = append(steps,
 			// The address is unique, so skip duplicate address detection.
 			step{"setting the address", func() error {
@@ -345,6 +361,7 @@ func configurePodEnd(pod *netlink.Handle, inner netlink.Link, gatewayMAC net.Har
 				})
 			}})
 	}
+
 	for _, s := range steps {
 		if err := s.do(); err != nil {
 			return fmt.Errorf("%s in the pod: %w", s.name, err)
@@ -372,6 +389,7 @@ func configureHostEnd(host netlink.Link, podMAC net.HardwareAddr, cfg PodLinkCon
 				})
 			}})
 	}
+
 	for _, s := range steps {
 		if err := s.do(); err != nil {
 			return fmt.Errorf("%s of %s: %w", s.name, cfg.HostLink, err)
@@ -400,6 +418,7 @@ func DeletePodLink(hostLink string) error {
 		}
 		return fmt.Errorf("finding link %s: %w", hostLink, err)
 	}
+
 	if !isPodLink(link) {
 		return fmt.Errorf("link %s is not Causeway's, so it was not removed", hostLink)
 	}
@@ -446,7 +465,10 @@ func RepairPodLink(cfg PodLinkConfig, podMAC string) error {
 
 // podLinkOf describes the host side of a pod's veth.
 func podLinkOf(host netlink.Link) PodLink {
-	return PodLink{Name: host.Attrs().Name, IfIndex: host.Attrs().Index, HostMAC: host.Attrs().HardwareAddr.String()}
+	return PodLink{
+		Name: host.Attrs().Name, IfIndex: host.Attrs().Index,
+		HostMAC: host.Attrs().HardwareAddr.String(),
+	}
 }
 
 func isPodLink(l netlink.Link) bool {
@@ -467,6 +489,7 @@ func neighbour(index int, ip netip.Addr, mac net.HardwareAddr) *netlink.Neigh {
 		family = unix.AF_INET6
 	}
 	return &netlink.Neigh{
-		LinkIndex: index, Family: family, State: netlink.NUD_PERMANENT, IP: ip.AsSlice(), HardwareAddr: mac,
+		LinkIndex: index, Family: family, State: netlink.NUD_PERMANENT, IP: ip.AsSlice(),
+		HardwareAddr: mac,
 	}
 }

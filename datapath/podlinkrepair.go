@@ -18,16 +18,19 @@ func WrongPodLinks(links []PodLinkConfig) (wrong []int, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("listing links: %w", err)
 	}
+
 	byName := make(map[string]*netlink.LinkAttrs, len(list))
 	for _, l := range list {
 		if isPodLink(l) {
 			byName[l.Attrs().Name] = l.Attrs()
 		}
 	}
+
 	routes, err := podRoutes()
 	if err != nil {
 		return nil, err
 	}
+
 	for i, cfg := range links {
 		host := byName[cfg.HostLink]
 		if host == nil {
@@ -57,6 +60,7 @@ func podRoutes() (map[netip.Addr]int, error) {
 	if err != nil {
 		return nil, fmt.Errorf("listing routes: %w", err)
 	}
+
 	to := make(map[netip.Addr]int, len(list))
 	for _, r := range list {
 		if to[r.Dst.Addr()] == 0 {

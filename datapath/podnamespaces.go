@@ -73,8 +73,10 @@ func (m *EndpointMap) updateSidecar(ep identity.Endpoint) error {
 	if err == nil {
 		err = m.sidecars.add(link, cookie)
 	}
+
 	if err != nil {
-		return fmt.Errorf("endpoint %s: its sidecar would see backends instead of cluster IPs: %w", ep.ID(), err)
+		return fmt.Errorf("endpoint %s: its sidecar would see backends instead of cluster IPs: %w",
+			ep.ID(), err)
 	}
 	return nil
 }
@@ -94,6 +96,7 @@ func (m *EndpointMap) addPodLink(ep identity.Endpoint) error {
 	if m.podLinks.has(link) {
 		return nil
 	}
+
 	cookie, err := podCookie(ep)
 	if err != nil {
 		return nil // The pod is being deleted, or has no sockets on this kernel.

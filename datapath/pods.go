@@ -58,6 +58,7 @@ func (d *Datapath) reattachPods() error {
 	if err != nil {
 		return err
 	}
+
 	var errs []error
 	for ifindex := range indexes {
 		if _, err := netlink.LinkByIndex(ifindex); err != nil {
@@ -87,6 +88,7 @@ func (d *Datapath) podDevices() (map[int]bool, error) {
 		}
 		indexes[ifindex] = true
 	}
+
 	for _, v := range d.Maps.endpoints.all(&err) {
 		indexes[int(v.Ifindex)] = true
 	}

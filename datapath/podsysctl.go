@@ -30,6 +30,7 @@ func setHostSysctls(cfg PodLinkConfig) error {
 		}
 		return err
 	}
+
 	return setSysctls([][2]string{
 		{link + "addr_gen_mode", addrGenNone},
 		{link + "accept_ra", "0"},

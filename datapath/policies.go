@@ -61,6 +61,7 @@ func (p *Policies) Open() error {
 	if err := pinPolicyMaps(p.pinDir, p.loader, p.d.conns); err != nil {
 		return err
 	}
+
 	v, err := OpenPolicyView(p.pinDir)
 	if err != nil {
 		return err
@@ -80,6 +81,7 @@ func pinPolicyMaps(pinDir string, l *loader, conns *connTables) error {
 	if err := configureFlows(spec, l.flows); err != nil {
 		return err
 	}
+
 	adoptMapSizes(spec, l.maps)
 	addLazySpecs(spec)
 	var all judgeMaps
@@ -105,6 +107,7 @@ func (p *Policies) read(v *PolicyView) (err error) {
 			p.cookies[link] = cookie
 		}
 	}
+
 	for key := range v.rules.all(&err) {
 		set := p.set(policy.ID(key.Set))
 		set.keys = append(set.keys, key)
@@ -116,6 +119,7 @@ func (p *Policies) load(v *PolicyView) error {
 	if err := v.lazy.each((*lazyMap).adopt); err != nil {
 		return err
 	}
+
 	l, err := p.loader.with(v.all, p.d.conns.shared)
 	if err != nil {
 		return err
@@ -129,6 +133,7 @@ func (p *Policies) load(v *PolicyView) error {
 	if err := p.d.conns.usePolicy(v); err != nil {
 		return err
 	}
+
 	for slot, program := range map[bpfPolicyProgram]*ebpf.Program{
 		bpfPolicyProgramPROGRAM_EGRESS:  p.programs.JudgeEgress,
 		bpfPolicyProgramPROGRAM_INGRESS: p.programs.JudgeIngress,
@@ -186,9 +191,11 @@ func (p *Policies) Move(s Subject) error {
 		}
 		now.Detours = 1 // Never cleared: proxied connections outlive the rule.
 	}
+
 	if s.Set == policy.NoSet && s.Audited == policy.NoSet && now.Detours == 0 {
 		return errors.Join(p.removeSubject(link), p.translateSockets(s), p.updateEnforcement(s))
 	}
+
 	if !had {
 		now.Netns = noNetns
 		if link == NodeLink {
@@ -197,6 +204,7 @@ func (p *Policies) Move(s Subject) error {
 			now.Netns = int32(l.Attrs().NetNsID)
 		}
 	}
+
 	if err := p.View().subjects.put(link, now); err != nil {
 		return err
 	}
@@ -265,6 +273,7 @@ func (p *Policies) reattach() error {
 			errs = append(errs, p.d.attacher.remove(name))
 		}
 	}
+
 	for link := range p.subjects {
 		if link != NodeLink { // The node is attached after its next Move.
 			errs = append(errs, p.attachPod(int(link)))
@@ -281,9 +290,11 @@ func (p *Policies) Prune(isPod func(ifindex int) bool) (err error) {
 	for _, ep := range p.View().endpoints.all(&err) {
 		connected[ep.Ifindex] = true
 	}
+
 	if err != nil {
 		return err
 	}
+
 	used := map[policy.ID]bool{}
 	for link, s := range p.subjects {
 		if connected[link] || isPod(int(link)) {
@@ -292,11 +303,13 @@ func (p *Policies) Prune(isPod func(ifindex int) bool) (err error) {
 			err = errors.Join(err, p.removeSubject(link))
 		}
 	}
+
 	for link := range p.cookies { // A tunneled pod may have no policy.
 		if !connected[link] && !isPod(int(link)) {
 			err = errors.Join(err, p.releaseSockets(link))
 		}
 	}
+
 	for id := range p.sets {
 		if !used[id] {
 			err = errors.Join(err, p.removeSet(id))

@@ -88,21 +88,25 @@ func (p *Policies) translateSockets(s Subject) (err error) {
 	if !s.needsBackends() {
 		return p.releaseSockets(link)
 	}
+
 	if link != NodeLink {
 		if err := p.sockets.put(linkAsNamespace(link), link); err != nil {
 			return err
 		}
 	}
+
 	cookie, done := p.cookies[link]
 	if done {
 		return nil
 	}
+
 	if link != NodeLink { // The node's entry is 0, for all namespaces.
 		if cookie, err = podCookie(s.Endpoint); err != nil {
 			p.d.log.Debug("pod's packets are translated instead of its sockets", "endpoint", s.ID(), "error", err)
 			cookie = linkAsNamespace(link)
 		}
 	}
+
 	if err := p.sockets.put(cookie, link); err != nil {
 		return err
 	}
@@ -137,6 +141,7 @@ func inEndpoint(ep identity.Endpoint, do func(ifindex int) error) error {
 	if err != nil {
 		return fmt.Errorf("find interface %s: %w", ep.HostLink, err)
 	}
+
 	path := ep.NetNS
 	if !peerInNamespace(veth, path) { // A path below /proc is only valid while its process runs.
 		found, err := FindPods(ep.Addresses())
@@ -145,6 +150,7 @@ func inEndpoint(ep identity.Endpoint, do func(ifindex int) error) error {
 			return errors.Join(fmt.Errorf("network namespace %s no longer exists", ep.NetNS), err)
 		}
 	}
+
 	ns, err := netns.GetFromPath(path)
 	if err != nil {
 		return fmt.Errorf("open network namespace %s: %w", path, err)

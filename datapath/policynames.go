@@ -30,7 +30,8 @@ const namedMax = 32 * 1024
 
 func answersSpec() *ebpf.MapSpec {
 	return &ebpf.MapSpec{
-		Name: answersMap, Type: ebpf.LRUHash, KeySize: uint32(unsafe.Sizeof(answerKey{})), ValueSize: 4,
+		Name: answersMap, Type: ebpf.LRUHash, KeySize: uint32(unsafe.Sizeof(answerKey{})),
+		ValueSize:  4,
 		MaxEntries: namedMax,
 	}
 }
@@ -56,16 +57,20 @@ func (v *PolicyView) initNames() {
 func (v *PolicyView) CacheAnswers() error { return v.lazy.each((*lazyMap).create) }
 
 // RecordAnswer caches that a pod has resolved a name to some addresses.
-func (v *PolicyView) RecordAnswer(pod netip.Addr, name string, addresses []netip.Addr, lasting time.Duration) error {
+func (v *PolicyView) RecordAnswer(
+	pod netip.Addr, name string, addresses []netip.Addr, lasting time.Duration,
+) error {
 	var key answerKey
 	m, err := v.lazy[answersMap].open()
 	if m == nil || len(name) > len(key.Name) { // Only escapes make a name so long.
 		return err
 	}
+
 	ep, ok, err := v.endpoint(pod)
 	if !ok {
 		return err
 	}
+
 	copy(key.Name[:], strings.ToLower(name))
 	until := uint32((uptime() + lasting).Seconds())
 	for _, a := range addresses {
@@ -80,7 +85,9 @@ func (v *PolicyView) RecordAnswer(pod netip.Addr, name string, addresses []netip
 
 // eachAnswer visits expired answers too: they still cover the connections that
 // were opened in time.
-func (v *PolicyView) eachAnswer(visit func(peer judgeNamedKey, name string, until uint32)) (err error) {
+func (v *PolicyView) eachAnswer(
+	visit func(peer judgeNamedKey, name string, until uint32),
+) (err error) {
 	for key, until := range v.answers.scan(&err) {
 		name, _, _ := bytes.Cut(key.Name[:], []byte{0})
 		visit(key.Peer, string(name), until)
@@ -105,6 +112,7 @@ func (v *PolicyView) Readmit(patterns map[int]map[policy.ID]policy.Pattern) erro
 	if len(patterns) == 0 {
 		return nil
 	}
+
 	matches := map[judgeNamedKey]map[policy.ID]uint32{}
 	err := v.eachAnswer(func(peer judgeNamedKey, name string, until uint32) {
 		for id, pattern := range patterns[int(peer.Link)] {
@@ -126,7 +134,9 @@ func (v *PolicyView) Readmit(patterns map[int]map[policy.ID]policy.Pattern) erro
 // Admit makes an address match some FQDN peers for a pod, for a limited time. A pod
 // that has used up its share loses its oldest addresses. If its connections use them
 // all, the error has a method OverShare.
-func (v *PolicyView) Admit(pod, address netip.Addr, peers []policy.ID, lasting time.Duration) error {
+func (v *PolicyView) Admit(
+	pod, address netip.Addr, peers []policy.ID, lasting time.Duration,
+) error {
 	ep, ok, err := v.endpoint(pod)
 	if !ok {
 		return err
@@ -140,7 +150,9 @@ func (v *PolicyView) Admit(pod, address netip.Addr, peers []policy.ID, lasting t
 }
 
 func (v *PolicyView) admit(key judgeNamedKey, expiries map[policy.ID]uint32) error {
-	return v.named.update(key, func(before judgeNamed) judgeNamed { return withPeers(before, expiries) })
+	return v.named.update(key, func(before judgeNamed) judgeNamed {
+		return withPeers(before, expiries)
+	})
 }
 
 // withPeers adds peers to an address. When its slots are full, they replace the

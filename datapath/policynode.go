@@ -28,7 +28,8 @@ func (p *Policies) hasNodePolicy() bool {
 // while it has a policy, and removes them otherwise.
 func (p *Policies) updateNodeCalls() error {
 	for slot, program := range map[bpfPolicyProgram]*ebpf.Program{
-		bpfPolicyProgramPROGRAM_FROM_NODE: p.programs.FromNode, bpfPolicyProgramPROGRAM_TO_NODE: p.programs.ToNode,
+		bpfPolicyProgramPROGRAM_FROM_NODE: p.programs.FromNode,
+		bpfPolicyProgramPROGRAM_TO_NODE:   p.programs.ToNode,
 	} {
 		var err error
 		if p.hasNodePolicy() {

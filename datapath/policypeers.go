@@ -34,9 +34,11 @@ func (c *classes) read(v *PolicyView) (err error) {
 	for key, peer := range v.classes.all(&err) {
 		c.members[key.Id] = append(c.members[key.Id], policy.ID(peer))
 	}
+
 	for key, class := range v.ranges.all(&err) {
 		c.ranges[key.prefix()] = class
 	}
+
 	c.podCIDRs = map[netip.Prefix]uint64{}
 	for key, class := range v.podCIDRs.all(&err) {
 		c.podCIDRs[key.prefix()] = class
@@ -46,23 +48,29 @@ func (c *classes) read(v *PolicyView) (err error) {
 
 // class returns the ID of the class that holds peers and the members of the
 // former class that stay. It writes the class if necessary.
-func (c *classes) class(peers []policy.ID, former uint64, stays func(policy.ID) bool) (uint64, error) {
+func (c *classes) class(
+	peers []policy.ID, former uint64, stays func(policy.ID) bool,
+) (uint64, error) {
 	for _, id := range c.members[former] {
 		if stays != nil && stays(id) {
 			peers = append(peers, id)
 		}
 	}
+
 	if len(peers) == 0 {
 		return 0, nil
 	}
+
 	slices.Sort(peers)
 	if slices.Equal(peers, c.members[former]) {
 		return former, nil
 	}
+
 	var all []byte
 	for _, id := range peers {
 		all = binary.BigEndian.AppendUint64(all, uint64(id))
 	}
+
 	sum := sha256.Sum256(all)
 	class := binary.BigEndian.Uint64(sum[:]) | 1
 	for i := len(c.members[class]); i < len(peers); i++ {
@@ -76,7 +84,9 @@ func (c *classes) class(peers []policy.ID, former uint64, stays func(policy.ID) 
 
 // PutIdentity sets the peers that an identity matches. Identities that are not
 // in the map, including those that do not fit, are treated as identity.Unknown.
-func (c *classes) PutIdentity(n identity.Number, peers []policy.ID, stays func(policy.ID) bool) error {
+func (c *classes) PutIdentity(
+	n identity.Number, peers []policy.ID, stays func(policy.ID) bool,
+) error {
 	former, had := c.identities[uint32(n)]
 	class, err := c.class(peers, former, stays)
 	if err == nil && (!had || class != former) {
@@ -124,9 +134,11 @@ func (c *classes) PutRanges(index *policy.Index, stays func(policy.ID) bool) err
 	for prefix := range c.ranges {
 		needed[prefix] = stays != nil
 	}
+
 	for _, prefix := range index.Prefixes() {
 		needed[prefix] = true
 	}
+
 	for prefix, is := range needed {
 		if is {
 			if err := c.putRange(prefix, index.At(prefix), stays); err != nil {
@@ -134,6 +146,7 @@ func (c *classes) PutRanges(index *policy.Index, stays func(policy.ID) bool) err
 			}
 		}
 	}
+
 	for prefix, is := range needed {
 		if !is {
 			if err := c.v.ranges.del(toPrefixKey(prefix)); err != nil {
@@ -145,13 +158,16 @@ func (c *classes) PutRanges(index *policy.Index, stays func(policy.ID) bool) err
 	return nil
 }
 
-func (c *classes) putRange(prefix netip.Prefix, peers []policy.ID, stays func(policy.ID) bool) (err error) {
+func (c *classes) putRange(
+	prefix netip.Prefix, peers []policy.ID, stays func(policy.ID) bool,
+) (err error) {
 	former, had := c.ranges[prefix]
 	if !had { // Its addresses matched the longest enclosing prefix until now.
 		if former, _, err = c.v.ranges.get(toPrefixKey(prefix)); err != nil {
 			return err
 		}
 	}
+
 	class, err := c.class(peers, former, stays)
 	if err != nil || (had && class == former) {
 		return err
@@ -168,7 +184,9 @@ func (c *classes) PodCIDRs() []netip.Prefix { return slices.Collect(maps.Keys(c.
 
 // PutPodCIDRs writes, for the pod CIDRs of all nodes, the peers of index that
 // contain each. They match the pods that connect through their node's proxy.
-func (c *classes) PutPodCIDRs(index *policy.Index, cidrs []netip.Prefix, stays func(policy.ID) bool) error {
+func (c *classes) PutPodCIDRs(
+	index *policy.Index, cidrs []netip.Prefix, stays func(policy.ID) bool,
+) error {
 	unused := maps.Clone(c.podCIDRs)
 	for _, cidr := range cidrs {
 		class, err := c.class(index.Containing(cidr), c.podCIDRs[cidr], stays)
@@ -187,6 +205,7 @@ func (c *classes) PutPodCIDRs(index *policy.Index, cidrs []netip.Prefix, stays f
 		}
 		c.podCIDRs[cidr] = class
 	}
+
 	for cidr := range unused {
 		if err := c.v.podCIDRs.del(toPrefixKey(cidr)); err != nil {
 			return err
@@ -201,12 +220,15 @@ func (c *classes) prune() error {
 	for _, class := range c.identities {
 		delete(unused, class)
 	}
+
 	for _, class := range c.ranges {
 		delete(unused, class)
 	}
+
 	for _, class := range c.podCIDRs {
 		delete(unused, class)
 	}
+
 	for class, members := range unused {
 		// Delete from the end, so that a crash leaves a prefix that class can
 		// complete.

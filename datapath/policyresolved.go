@@ -9,6 +9,7 @@ func (v *PolicyView) Resolved(pod netip.Addr) (map[netip.Addr][]string, error) {
 	if !ok {
 		return nil, err
 	}
+
 	names := map[netip.Addr][]string{}
 	now := uint32(uptime().Seconds())
 	err = v.eachAnswer(func(peer judgeNamedKey, name string, until uint32) {

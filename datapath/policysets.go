@@ -44,6 +44,7 @@ func (p *Policies) PutSet(s *policy.Set) error {
 	if has.complete {
 		return nil
 	}
+
 	for _, m := range s.Matches {
 		has.scopeBits |= 16 << m.Direction
 		if m.Direction == policy.Egress && m.Effect.Denies() {
@@ -53,17 +54,21 @@ func (p *Policies) PutSet(s *policy.Set) error {
 			has.scopeBits |= scopeGuarded
 		}
 	}
+
 	entries, err := s.Entries()
 	if err != nil {
 		return err
 	}
+
 	has.complete = len(has.keys) == len(entries)
 	if has.complete {
 		return nil
 	}
+
 	for e, effect := range entries {
 		key := judgeRuleKey{
-			PrefixLen: rulePrefixBits + uint32(e.Bits), Direction: uint32(e.Direction), Set: uint64(s.ID),
+			PrefixLen: rulePrefixBits + uint32(e.Bits), Direction: uint32(e.Direction),
+			Set:      uint64(s.ID),
 			Peer:     uint64(e.Peer),
 			Protocol: uint8(e.Protocol), Port: [2]uint8{uint8(e.Port >> 8), uint8(e.Port)},
 		}
@@ -73,6 +78,7 @@ func (p *Policies) PutSet(s *policy.Set) error {
 		}
 		has.keys = append(has.keys, key)
 	}
+
 	has.complete = true
 	return nil
 }
@@ -84,6 +90,7 @@ func (p *Policies) PeersInUse() map[policy.ID]bool {
 	for _, s := range p.subjects {
 		sets[policy.ID(s.Set)], sets[policy.ID(s.Audited)] = true, true
 	}
+
 	for id, set := range p.sets {
 		if sets[id] {
 			for _, key := range set.keys {

@@ -51,15 +51,18 @@ type PolicyView struct {
 func OpenPolicyView(pinDir string) (*PolicyView, error) {
 	v := &PolicyView{pinDir: pinDir, all: map[string]*ebpf.Map{}}
 	v.lazy = lazyMaps{
-		namedMap: newLazyPolicyMap(pinDir, namedMap), detoursMap: newLazyPolicyMap(pinDir, detoursMap),
-		answersMap: newLazyMap(pinDir, answersSpec()), nameCountersMap: newLazyMap(pinDir, nameCountersSpec()),
+		namedMap:        newLazyPolicyMap(pinDir, namedMap),
+		detoursMap:      newLazyPolicyMap(pinDir, detoursMap),
+		answersMap:      newLazyMap(pinDir, answersSpec()),
+		nameCountersMap: newLazyMap(pinDir, nameCountersSpec()),
 	}
 	v.detours.first.m = v.lazy[detoursMap]
 	v.initNames()
 	for name, into := range map[string]*kernelMap{
 		bpfMapEndpoints: &v.endpoints.m, bpfMapAddresses: &v.addresses.m, bpfMapNodes: &v.nodes.m,
-		judgeMapPolicySubjects: &v.subjects.m, judgeMapPolicyRules: &v.rules.m, judgeMapPolicyClasses: &v.classes.m,
-		judgeMapPolicyPeers: &v.peers.m, judgeMapPolicyRanges: &v.ranges.m,
+		judgeMapPolicySubjects: &v.subjects.m, judgeMapPolicyRules: &v.rules.m,
+		judgeMapPolicyClasses: &v.classes.m,
+		judgeMapPolicyPeers:   &v.peers.m, judgeMapPolicyRanges: &v.ranges.m,
 		judgeMapPolicyNamedSlot: new(kernelMap), judgeMapPolicyDetoursSlot: new(kernelMap),
 		judgeMapPolicyDenials: &v.denials.m, judgeMapPolicyConns: &v.conns.first.m,
 		judgeMapPolicyNodes: &v.nodeAddresses.m, judgeMapPolicyPodCidrs: &v.podCIDRs.m,
@@ -70,6 +73,7 @@ func OpenPolicyView(pinDir string) (*PolicyView, error) {
 		}
 		v.all[name], *into = m, m
 	}
+
 	if err := v.openConnDir(); err != nil {
 		return nil, errors.Join(err, v.Close())
 	}
@@ -113,17 +117,21 @@ func (v *PolicyView) Detour(
 	if err != nil {
 		return s, err
 	}
+
 	answers := judgeNatTuple{
-		Src: toIP(at), Sport: toBE16(policy.DetourPort), Dst: toIP(from.Addr()), Dport: toBE16(from.Port()),
+		Src: toIP(at), Sport: toBE16(policy.DetourPort), Dst: toIP(from.Addr()),
+		Dport:    toBE16(from.Port()),
 		Protocol: uint8(protocol),
 	}
 	d, ok, err := v.detours.get(judgeLinkTuple{Tuple: answers, Link: ep.Ifindex})
 	if !ok {
 		return s, cmp.Or(err, fmt.Errorf("no policy redirected %s to the proxy", from))
 	}
+
 	q := d.Connection.Question
 	s = policy.Flow{
-		Direction: policy.Direction(q.Direction), Pod: from.Addr(), Peer: bpfIpAddr(q.Peer.Address).addr(),
+		Direction: policy.Direction(q.Direction), Pod: from.Addr(),
+		Peer:         bpfIpAddr(q.Peer.Address).addr(),
 		PeerIdentity: identity.Number(q.Identity), Protocol: protocol, Port: q.Port, Began: q.Began,
 	}
 	if s.Direction == policy.Ingress {
@@ -141,7 +149,8 @@ func (v *PolicyView) isDetoured(from, to netip.AddrPort) bool {
 	}
 	ep, _, _ := v.endpoint(from.Addr())
 	sent := judgeNatTuple{
-		Src: toIP(from.Addr()), Sport: toBE16(from.Port()), Dst: toIP(to.Addr()), Dport: toBE16(to.Port()),
+		Src: toIP(from.Addr()), Sport: toBE16(from.Port()), Dst: toIP(to.Addr()),
+		Dport:    toBE16(to.Port()),
 		Protocol: unix.IPPROTO_TCP,
 	}
 	_, ok, _ := v.detours.get(judgeLinkTuple{Tuple: sent, Link: ep.Ifindex})
@@ -159,21 +168,26 @@ func (v *PolicyView) Standing(s *policy.Flow) (st policy.Standing, err error) {
 	} else if !ok {
 		return st, err
 	}
+
 	subject, ok, err := v.subjects.get(ep.Ifindex)
 	if !ok {
 		return st, err
 	}
+
 	st.Set, st.Audited, s.PodIdentity = policy.ID(subject.Set), policy.ID(subject.Audited), identity.Number(ep.Identity)
 	named := s.PeerIdentity
 	if st.Authenticated, err = v.locate(s); err != nil {
 		return st, err
 	}
+
 	if s.Masqueraded {
 		s.PeerIdentity = named // Its address may be a node's.
 	}
+
 	if ofNode && s.PeerIdentity == identity.Host {
 		return policy.Standing{}, nil // A node always reaches itself.
 	}
+
 	st.Authenticated = st.Authenticated && s.Source&sourceUnverified == 0
 	st.Peers, err = v.peersOf(s, ep.Ifindex, subject.Set)
 	if err != nil || !s.Masqueraded {
@@ -209,7 +223,9 @@ func (v *PolicyView) externalize(s policy.Flow) (policy.Flow, error) {
 
 // masqueradedAs returns the address that servers see for a peer's pod with an entry, as
 // peer_client_masquerade in bpf/lib/peer_clients.h does.
-func masqueradedAs(addresses *table[bpfAddressKey, bpfAddress], pod netip.Addr, entry bpfAddress) (netip.Addr, error) {
+func masqueradedAs(
+	addresses *table[bpfAddressKey, bpfAddress], pod netip.Addr, entry bpfAddress,
+) (netip.Addr, error) {
 	node := entry.Tunnel.addr()
 	if entry.Kind != uint8(bpfAddressKindADDRESS_REMOTE) {
 		return pod, nil
@@ -250,26 +266,32 @@ func (v *PolicyView) locate(s *policy.Flow) (authenticated bool, err error) {
 		node, _, err = v.nodeAddresses.get(toIP(s.Peer))
 		s.PeerIdentity = cmp.Or(s.PeerIdentity, identity.Number(node))
 	}
+
 	if !inMesh {
 		s.PeerIdentity = cmp.Or(s.PeerIdentity, identity.World)
 		return false, err
 	}
+
 	s.PeerIdentity = cmp.Or(s.PeerIdentity, identity.Number(address.Identity))
 	node, _, err := v.nodes.get(bpfNodeKey{Address: address.Tunnel})
 	encrypted := node.Mode == uint8(bpfNodeModeNODE_WIREGUARD) && node.Flags&uint8(bpfNodeFlagNODE_EITHER) == 0
 	return !s.PeerIdentity.Reserved() && (encrypted || address.Kind == uint8(bpfAddressKindADDRESS_LOCAL)), err
 }
 
-func (v *PolicyView) peersOf(s *policy.Flow, link uint32, set uint64) (peers []policy.ID, err error) {
+func (v *PolicyView) peersOf(
+	s *policy.Flow, link uint32, set uint64,
+) (peers []policy.ID, err error) {
 	byIdentity, known, err := v.peers.get(uint32(s.PeerIdentity))
 	if !known && err == nil {
 		byIdentity, _, err = v.peers.get(uint32(identity.Unknown))
 	}
+
 	peers, byAddress, errAddress := v.addressPeers(s, set)
 	names, _, errNames := v.named.get(judgeNamedKey{Link: link, Address: toIP(s.Peer)})
 	if err := errors.Join(err, errAddress, errNames); err != nil {
 		return nil, err
 	}
+
 	for _, class := range []uint64{byIdentity, byAddress} {
 		for key := (judgeClassKey{Id: class}); class != 0; key.Index++ {
 			peer, more, err := v.classes.get(key)
@@ -282,12 +304,14 @@ func (v *PolicyView) peersOf(s *policy.Flow, link uint32, set uint64) (peers []p
 			peers = append(peers, policy.ID(peer))
 		}
 	}
+
 	began := cmp.Or(s.Began, uint32(uptime().Seconds()))
 	for i, until := range names.Until {
 		if until > began {
 			peers = append(peers, policy.ID(names.Peers[i]))
 		}
 	}
+
 	if s.PeerIdentity != identity.World {
 		peers = slices.DeleteFunc(peers, func(id policy.ID) bool { return id&policy.Outside != 0 })
 	}
@@ -325,19 +349,26 @@ func senderOf(s policy.Flow) uint32 {
 }
 
 // addressPeers returns the peers and the class that match the other end by address.
-func (v *PolicyView) addressPeers(s *policy.Flow, set uint64) (peers []policy.ID, class uint64, err error) {
+func (v *PolicyView) addressPeers(
+	s *policy.Flow, set uint64,
+) (peers []policy.ID, class uint64, err error) {
 	id := policy.HiddenPeer(s.Peer)
 	hidden := s.Direction == policy.Ingress && (s.Source&sourceHidden != 0 || s.PeerIdentity == identity.Ingress)
 	if hidden && policy.ID(set) != policy.NoSet { // See sum_add_hidden.
-		key := judgeRuleKey{PrefixLen: rulePrefixBits, Direction: uint32(policy.Ingress), Set: set, Peer: uint64(id)}
+		key := judgeRuleKey{
+			PrefixLen: rulePrefixBits, Direction: uint32(policy.Ingress), Set: set,
+			Peer: uint64(id),
+		}
 		if _, hidden, err = v.rules.get(key); err != nil {
 			return nil, 0, err
 		}
 	}
+
 	if !hidden {
 		class, _, err = v.ranges.get(hostPrefixKey(s.Peer))
 		return nil, class, err
 	}
+
 	if !s.PeerIdentity.Reserved() && s.Source&sourceRelayed == 0 {
 		class, _, err = v.podCIDRs.get(hostPrefixKey(s.Peer))
 	}
@@ -347,8 +378,10 @@ func (v *PolicyView) addressPeers(s *policy.Flow, set uint64) (peers []policy.ID
 // Deny records a denial in the same map as the BPF programs.
 func (v *PolicyView) Deny(s policy.Flow, how policy.Denial) error {
 	key := bpfSightingKey{
-		Pod: toIP(s.Pod), Peer: toIP(s.Peer), PodIdentity: uint32(s.PodIdentity), PeerIdentity: senderOf(s),
-		Port: s.Port, Protocol: uint8(s.Protocol), Direction: uint8(s.Direction), Denial: uint32(how),
+		Pod: toIP(s.Pod), Peer: toIP(s.Peer), PodIdentity: uint32(s.PodIdentity),
+		PeerIdentity: senderOf(s),
+		Port:         s.Port, Protocol: uint8(s.Protocol), Direction: uint8(s.Direction),
+		Denial: uint32(how),
 	}
 	v.writeMu.Lock()
 	defer v.writeMu.Unlock()
@@ -369,11 +402,13 @@ func listFlows(t *table[bpfSightingKey, bpfFlow]) (all []policy.Seen, err error)
 			Denial: policy.Denial(k.Denial), Count: v.Count, Last: start.Add(time.Duration(v.Last)),
 			Direction: policy.Direction(k.Direction), Pod: k.Pod.addr(), Peer: k.Peer.addr(),
 			PodIdentity:  identity.Number(k.PodIdentity),
-			PeerIdentity: identity.Number(k.PeerIdentity &^ senderFlags), Protocol: policy.Protocol(k.Protocol), Port: k.Port,
+			PeerIdentity: identity.Number(k.PeerIdentity &^ senderFlags),
+			Protocol:     policy.Protocol(k.Protocol), Port: k.Port,
 		}
 		setSenderFlags(&seen.Flow, k.PeerIdentity)
 		all = append(all, seen)
 	}
+
 	if errors.Is(err, ebpf.ErrIterationAborted) {
 		err = nil // Entries change faster than they can be read.
 	}

@@ -123,6 +123,7 @@ func (l loader) with(more ...map[string]*ebpf.Map) (*loader, error) {
 	for _, m := range more {
 		maps.Copy(l.maps, m)
 	}
+
 	ids := map[string]ebpf.MapID{}
 	for name, m := range l.maps {
 		info, err := m.Info()
@@ -135,6 +136,7 @@ func (l loader) with(more ...map[string]*ebpf.Map) (*loader, error) {
 		}
 		ids[name] = id
 	}
+
 	l.identity = fmt.Sprint(ids)
 	if err := os.MkdirAll(l.dir, 0o700); err != nil {
 		return nil, fmt.Errorf("create the directory for pinned programs: %w", err)
@@ -153,6 +155,7 @@ func (l *loader) load(programs any, object []byte, variables map[string]any) err
 	if l.loadPinned(programs, name) {
 		return nil
 	}
+
 	c, err := l.loadObject(name, object, variables)
 	if err != nil {
 		return err
@@ -171,6 +174,7 @@ func (l *loader) loadPinned(programs any, name string) bool {
 	if err != nil {
 		return false
 	}
+
 	c := &ebpf.Collection{Programs: map[string]*ebpf.Program{}}
 	defer c.Close()
 	for _, e := range entries {
@@ -184,15 +188,19 @@ func (l *loader) loadPinned(programs any, name string) bool {
 }
 
 // loadObject loads an object and pins its programs under name.
-func (l *loader) loadObject(name string, object []byte, variables map[string]any) (*ebpf.Collection, error) {
+func (l *loader) loadObject(
+	name string, object []byte, variables map[string]any,
+) (*ebpf.Collection, error) {
 	spec, err := ebpf.LoadCollectionSpecFromReader(bytes.NewReader(object))
 	if err != nil {
 		return nil, fmt.Errorf("reading the programs: %w", err)
 	}
+
 	sizeLRUs(spec, l.cpus)
 	if err := configureFlows(spec, l.flows); err != nil {
 		return nil, err
 	}
+
 	adoptMapSizes(spec, l.maps)
 	for name, value := range variables {
 		if v := spec.Variables[name]; v != nil {
@@ -201,6 +209,7 @@ func (l *loader) loadObject(name string, object []byte, variables map[string]any
 			}
 		}
 	}
+
 	c, err := ebpf.NewCollectionWithOptions(spec, ebpf.CollectionOptions{MapReplacements: l.replacements(spec)})
 	if verifier := (*ebpf.VerifierError)(nil); errors.As(err, &verifier) {
 		return nil, fmt.Errorf("the kernel rejected a BPF program: %w %s", err, seeKernels)
@@ -229,11 +238,13 @@ func (l *loader) pin(name string, c *ebpf.Collection) error {
 	if err := errors.Join(os.RemoveAll(dir), os.RemoveAll(unfinished), os.Mkdir(unfinished, 0o700)); err != nil {
 		return fmt.Errorf("create the directory for pinned programs: %w", err)
 	}
+
 	for name, p := range c.Programs {
 		if err := p.Pin(filepath.Join(unfinished, name)); err != nil {
 			return fmt.Errorf("pinning program %s: %w", name, err)
 		}
 	}
+
 	if err := os.Rename(unfinished, dir); err != nil {
 		return fmt.Errorf("pinning programs: %w", err)
 	}

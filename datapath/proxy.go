@@ -44,6 +44,7 @@ func (p listenerMap) set(listeners []*net.TCPListener) error {
 		}
 		files[family] = l
 	}
+
 	var errs []error
 	for family, l := range files {
 		if l == nil {

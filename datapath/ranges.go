@@ -28,16 +28,22 @@ func rangesOf(t identity.Tunnel) nodeRanges {
 	if t.Number == 0 && !t.AddressAliased {
 		return nodeRanges{}
 	}
-	r := nodeRanges{cluster: t.ClusterID, shared: t.Ranges, own: append(t.AddressAliases(), t.PodSideAliases()...)}
+
+	r := nodeRanges{
+		cluster: t.ClusterID, shared: t.Ranges,
+		own: append(t.AddressAliases(), t.PodSideAliases()...),
+	}
 	isAliased := func(a identity.Alias) bool { return a.Local != a.Real }
 	r.onNetwork = !t.Path.Indirect() && slices.ContainsFunc(t.Ranges, isAliased)
 	for i, real := range t.RealPodCIDRs {
 		r.own = append(r.own, identity.Alias{Real: real, Local: t.PodCIDRs[i]})
 	}
+
 	if t.RealPodCIDRs == nil {
 		// These replace any aliases that the previous agent has left.
 		r.own = append(r.own, identity.Aliases(nil).Pairs(t.PodCIDRs)...)
 	}
+
 	r.dual = slices.Concat(t.Dual, t.DualAddress())
 	if t.Number != 0 && len(t.Dual) > 0 {
 		for _, a := range t.AddressAliases() { // The node's IP may be in a pod range.
@@ -68,6 +74,7 @@ func (r nodeRanges) entries() map[bpfRangeKey]bpfRange {
 		add(identity.Alias{Real: d.Real, Local: d.Old}, bpfRangeViewVIEW_OLD, shared)
 		add(identity.Alias{Real: d.Real, Local: d.New}, bpfRangeViewVIEW_NEW, shared)
 	}
+
 	for i, a := range slices.Concat(r.shared, r.own) {
 		if a.Local.IsValid() {
 			add(a, bpfRangeViewVIEW_LOCAL, i < len(r.shared))
@@ -78,7 +85,10 @@ func (r nodeRanges) entries() map[bpfRangeKey]bpfRange {
 
 func (r nodeRanges) key(p netip.Prefix, view bpfRangeView) bpfRangeKey {
 	key := toPrefixKey(p)
-	return bpfRangeKey{PrefixLen: key.PrefixLen, Cluster: uint8(r.cluster), View: uint8(view), Address: key.Address}
+	return bpfRangeKey{
+		PrefixLen: key.PrefixLen, Cluster: uint8(r.cluster), View: uint8(view),
+		Address: key.Address,
+	}
 }
 
 // rangeMap keeps each range in the kernel for as long as a node has it.
@@ -109,6 +119,7 @@ func (m *rangeMap) countOnNetwork(r nodeRanges, change int) error {
 	if r.cluster == 0 {
 		return nil
 	}
+
 	if r.onNetwork {
 		m.onNetwork[r.cluster] += change
 	}
@@ -127,6 +138,7 @@ func (m *rangeMap) put(node identity.NodeName, r nodeRanges) error {
 	if old.equal(r) {
 		return nil
 	}
+
 	want := r.entries()
 	for key, value := range want {
 		if m.set[key].value == value {
@@ -136,13 +148,16 @@ func (m *rangeMap) put(node identity.NodeName, r nodeRanges) error {
 			return err
 		}
 	}
+
 	for key, value := range want {
 		m.set[key] = usedRange{value: value, nodes: m.set[key].nodes + 1}
 	}
+
 	m.nodes[node] = r
 	if r.cluster == 0 {
 		delete(m.nodes, node)
 	}
+
 	errs := []error{m.countOnNetwork(r, 1), m.countOnNetwork(old, -1)}
 	for key := range old.entries() {
 		used := m.set[key]
@@ -165,11 +180,13 @@ func (m *rangeMap) prune(nodes []nodeRanges, synced func(identity.ClusterID) boo
 			stale[key] = true
 		}
 	}
+
 	for i := 0; i < len(nodes) && len(stale) > 0; i++ {
 		for key := range nodes[i].entries() {
 			delete(stale, key)
 		}
 	}
+
 	for key := range stale {
 		err = errors.Join(err, m.t.del(key))
 	}

@@ -81,6 +81,7 @@ func (t *rawTable) iterate(keyOut, valueOut any, err *error) (next func() bool) 
 			return func() bool { return false }
 		}
 	}
+
 	it := t.m.Iterate()
 	return func() bool {
 		if it.Next(keyOut, valueOut) {

@@ -28,6 +28,7 @@ func (m *Maps) RecentFlows(pods []identity.Endpoint) ([]policy.Seen, error) {
 	for _, pod := range pods {
 		err = errors.Join(err, countOpen(pod, open))
 	}
+
 	now := time.Now()
 	noted := map[policy.Flow]bool{}
 	for i, seen := range all {
@@ -38,6 +39,7 @@ func (m *Maps) RecentFlows(pods []identity.Endpoint) ([]policy.Seen, error) {
 			all[i].Last = now
 		}
 	}
+
 	for s, count := range open {
 		var failed error
 		s.PeerIdentity, failed = m.identityAt(s.Peer)
@@ -71,14 +73,17 @@ func countOpen(pod identity.Endpoint, open map[policy.Flow]uint64) error {
 	if pod.Forwarder != 0 {
 		return countForwarded(pod, open)
 	}
+
 	sockets, err := tcpSockets(pod.NetNS)
 	if err != nil {
 		return fmt.Errorf("listing the connections of pod %s: %w", pod.ID(), err)
 	}
+
 	listens := map[uint16]bool{}
 	for _, s := range sockets {
 		listens[s.ID.SourcePort] = listens[s.ID.SourcePort] || s.State == netlink.TCP_LISTEN
 	}
+
 	for _, s := range sockets {
 		own, _ := netip.AddrFromSlice(s.ID.Source)
 		peer, _ := netip.AddrFromSlice(s.ID.Destination)
@@ -88,8 +93,9 @@ func countOpen(pod identity.Endpoint, open map[policy.Flow]uint64) error {
 			continue
 		}
 		c := policy.Flow{
-			Direction: policy.Egress, Pod: own, Peer: peer, PodIdentity: pod.Identity, Protocol: policy.TCP,
-			Port: s.ID.DestinationPort,
+			Direction: policy.Egress, Pod: own, Peer: peer, PodIdentity: pod.Identity,
+			Protocol: policy.TCP,
+			Port:     s.ID.DestinationPort,
 		}
 		if port := s.ID.SourcePort; listens[port] || (port < firstEphemeralPort && port <= c.Port) {
 			c.Direction = policy.Ingress
@@ -111,8 +117,9 @@ func countForwarded(pod identity.Endpoint, open map[policy.Flow]uint64) error {
 			own = own.Unmap()
 			if ok && tcp.State == nl.TCP_CONNTRACK_ESTABLISHED && (own == pod.Address || own == pod.Address6) {
 				open[policy.Flow{
-					Direction: policy.Ingress, Pod: own, Peer: peer.Unmap(), PodIdentity: pod.Identity,
-					Protocol: policy.TCP, Port: flow.Forward.DstPort,
+					Direction: policy.Ingress, Pod: own, Peer: peer.Unmap(),
+					PodIdentity: pod.Identity,
+					Protocol:    policy.TCP, Port: flow.Forward.DstPort,
 				}]++
 			}
 		}

@@ -19,10 +19,12 @@ func Remove(pinDir string) error {
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return fmt.Errorf("listing pinned links: %w", err)
 	}
+
 	errs := []error{PruneNamespaces(NamespaceDir(pinDir), nil), removeAllFilters()}
 	for _, e := range entries { // first, so that no program runs against deleted state
 		errs = append(errs, os.Remove(filepath.Join(links, e.Name())))
 	}
+
 	if err := errors.Join(errs...); err != nil {
 		return fmt.Errorf("detach programs from their devices: %w", err)
 	}
@@ -39,6 +41,7 @@ func removeAllFilters() error {
 	if err != nil {
 		return fmt.Errorf("listing links: %w", err)
 	}
+
 	var errs []error
 	for _, link := range links {
 		index := link.Attrs().Index

@@ -22,7 +22,9 @@ type Selector = func(frontend lb.FrontendKey, backend netip.AddrPort) bool
 // their backends respond. It returns the numbers of local sockets, and of connections
 // that are translated in packets. It lists every socket of the node and may take a
 // second. It acts on the calling thread's network namespace.
-func (d *Datapath) ResetActive(ctx context.Context, selects Selector) (sockets, packets int, err error) {
+func (d *Datapath) ResetActive(
+	ctx context.Context, selects Selector,
+) (sockets, packets int, err error) {
 	aborted, socketErr := d.resetSockets(func(s *clientSocket) bool {
 		return s.service.Address.IsValid() && selects(s.service, s.backend)
 	}, tcpSocket.destroy)

@@ -27,7 +27,9 @@ var resetWaits = []time.Duration{
 // the rule selects, and returns their backends: those at node ports and external IPs,
 // and those of pods without local sockets. It may take a second. It acts on the
 // calling thread's network namespace.
-func (d *Datapath) ResetExternal(ctx context.Context, rule ResetRule) (backends []netip.Addr, err error) {
+func (d *Datapath) ResetExternal(
+	ctx context.Context, rule ResetRule,
+) (backends []netip.Addr, err error) {
 	nat := natTable{&d.nat}
 	open, err := nat.stalled(rule)
 	for _, c := range open {
@@ -62,12 +64,14 @@ func (n natTable) resetClients(ctx context.Context, open []natConnection) (err e
 		if len(open) == 0 {
 			break
 		}
+
 		select {
 		case <-time.After(wait):
 		case <-ctx.Done():
 			return err
 		}
 	}
+
 	// A stateful firewall drops the probe once it has seen the RST.
 	for _, c := range open {
 		err = errors.Join(err, n.close(c))
@@ -165,6 +169,7 @@ func (n natTable) resetSegments(c natConnection) (segments []tcpSegment, link ui
 	if !ok {
 		return nil, 0
 	}
+
 	numbers := binary.NativeEndian.AppendUint64(nil, client.Seen)
 	sent := binary.BigEndian.Uint32(numbers)
 	expected := binary.BigEndian.Uint32(numbers[4:])
@@ -197,6 +202,7 @@ func (s tcpSegment) packet() []byte {
 	binary.BigEndian.PutUint32(tcp[8:], s.ack)
 	tcp[12], tcp[13] = tcpLen/4<<4, s.flags
 	addresses := append(s.from.Addr().AsSlice(), s.to.Addr().AsSlice()...)
+
 	// Both families' pseudo-headers have the same sum.
 	binary.BigEndian.PutUint16(tcp[16:],
 		onesComplement(slices.Concat(addresses, []byte{0, unix.IPPROTO_TCP, 0, tcpLen}, tcp)))
@@ -227,6 +233,7 @@ func (s *segmentSender) send(segment tcpSegment, link uint32) error {
 		family, address = unix.AF_INET, &unix.SockaddrInet4{Addr: to.As4()}
 		route = unix.PktInfo4(&unix.Inet4Pktinfo{Spec_dst: from.As4(), Ifindex: int32(link)})
 	}
+
 	fd, err := s.socket(family)
 	if err != nil {
 		return fmt.Errorf("open a raw socket to reset external clients: %w", err)
@@ -239,11 +246,13 @@ func (s *segmentSender) socket(family int) (int, error) {
 	if fd, ok := s.sockets[family]; ok {
 		return fd, nil
 	}
+
 	// Non-blocking, so that packets queued for an unresolved neighbor cannot stop it.
 	fd, err := unix.Socket(family, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, unix.IPPROTO_RAW)
 	if err != nil {
 		return 0, err
 	}
+
 	tag := uint32(answerTag)
 	err = errors.Join(
 		unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_PRIORITY, int(int32(tag))),
@@ -252,10 +261,12 @@ func (s *segmentSender) socket(family int) (int, error) {
 	if family == unix.AF_INET6 {
 		err = errors.Join(err, unix.SetsockoptInt(fd, unix.SOL_IPV6, unix.IPV6_FREEBIND, 1))
 	}
+
 	if err != nil {
 		unix.Close(fd)
 		return 0, err
 	}
+
 	if s.sockets == nil {
 		s.sockets = map[int]int{}
 	}

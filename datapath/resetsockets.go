@@ -50,7 +50,9 @@ type socketReset struct {
 }
 
 // resetSockets aborts the selected sockets, and returns their backends.
-func (d *Datapath) resetSockets(selects func(*clientSocket) bool, destroy func(tcpSocket) error) ([]netip.Addr, error) {
+func (d *Datapath) resetSockets(
+	selects func(*clientSocket) bool, destroy func(tcpSocket) error,
+) ([]netip.Addr, error) {
 	return (&socketReset{d: d, selects: selects, destroy: destroy}).run()
 }
 
@@ -59,6 +61,7 @@ func (r *socketReset) run() ([]netip.Addr, error) {
 	if err != nil {
 		return nil, fmt.Errorf("list processes: %w", err)
 	}
+
 	r.left = map[uint64]clientSocket{}
 	var first error // Every namespace would report the same error.
 	seen := map[uint64]bool{}
@@ -76,6 +79,7 @@ func (r *socketReset) run() ([]netip.Addr, error) {
 			first = err
 		}
 	}
+
 	err = r.abortLeft(processes)
 	return r.done, errors.Join(first, err)
 }
@@ -145,7 +149,8 @@ func (d *Datapath) willMove(s *clientSocket) bool {
 // requests returns the key of the socket's packets in the NAT table.
 func (s *tcpSocket) requests() bpfNatTuple {
 	return bpfNatTuple{
-		Src: toIP(s.local.Addr()), Sport: toBE16(s.local.Port()), Dst: toIP(s.remote.Addr()), Dport: toBE16(s.remote.Port()),
+		Src: toIP(s.local.Addr()), Sport: toBE16(s.local.Port()), Dst: toIP(s.remote.Addr()),
+		Dport:    toBE16(s.remote.Port()),
 		Protocol: unix.IPPROTO_TCP, Cluster: uint8(bpfNatSpaceNAT_POD_REQUESTS),
 	}
 }
@@ -153,7 +158,9 @@ func (s *tcpSocket) requests() bpfNatTuple {
 // resolveSocket finds a socket's Service and its backend. A socket cannot change its
 // peer, so only the NAT table knows where a moved connection goes.
 func (d *Datapath) resolveSocket(s *tcpSocket) clientSocket {
-	client := clientSocket{tcpSocket: *s, service: d.serviceOf(s), source: s.local, backend: s.remote}
+	client := clientSocket{
+		tcpSocket: *s, service: d.serviceOf(s), source: s.local, backend: s.remote,
+	}
 	if !client.service.Address.IsValid() {
 		return client
 	}
@@ -170,11 +177,15 @@ func (d *Datapath) serviceOf(s *tcpSocket) lb.FrontendKey {
 	backend := toIP(s.remote.Addr())
 	port := toBE16(s.remote.Port())
 	if s.peer.Backend == backend && s.peer.BackendPort == port {
-		return lb.FrontendKey{Address: s.peer.Service.addr(), Port: toBE16(s.peer.ServicePort), Protocol: l4.TCP}
+		return lb.FrontendKey{
+			Address: s.peer.Service.addr(), Port: toBE16(s.peer.ServicePort), Protocol: l4.TCP,
+		}
 	}
+
 	// A socket without that storage may still be in the cache.
 	key := bpfTranslationKey{
-		Cookie: s.cookie, Address: backend, Port: port, Protocol: unix.IPPROTO_TCP, Cluster: addressSpace,
+		Cookie: s.cookie, Address: backend, Port: port, Protocol: unix.IPPROTO_TCP,
+		Cluster: addressSpace,
 	}
 	if t, ok, _ := d.translations.get(key); ok {
 		return lb.FrontendKey{Address: t.Address.addr(), Port: toBE16(t.Port), Protocol: l4.TCP}
@@ -189,10 +200,12 @@ func (r *socketReset) abortLeft(processes []int) (err error) {
 	for _, s := range r.left {
 		inodes[s.inode] = true
 	}
+
 	for _, process := range processes {
 		if len(r.left) == 0 {
 			return nil
 		}
+
 		failed := visitSockets(process, inodes, func(fd int, cookie uint64) {
 			s, ok := r.left[cookie]
 			if !ok {
@@ -209,8 +222,10 @@ func (r *socketReset) abortLeft(processes []int) (err error) {
 			err = failed
 		}
 	}
+
 	if err == nil || len(r.left) == 0 {
 		return nil // The others were closed meanwhile.
 	}
-	return fmt.Errorf("abort %d sockets on a kernel without CONFIG_INET_DIAG_DESTROY: %w", len(r.left), err)
+	return fmt.Errorf("abort %d sockets on a kernel without CONFIG_INET_DIAG_DESTROY: %w",
+		len(r.left), err)
 }

@@ -39,7 +39,10 @@ func (n natTable) forget(selects Selector) (err error) {
 		if (!outside && key.Cluster != uint8(bpfNatSpaceNAT_POD_REQUESTS)) || entry.has(bpfNatStateNAT_OWN) {
 			continue
 		}
-		frontend := lb.FrontendKey{Address: key.Dst.addr(), Port: toBE16(key.Dport), Protocol: l4.TCP, Outside: outside}
+		frontend := lb.FrontendKey{
+			Address: key.Dst.addr(), Port: toBE16(key.Dport), Protocol: l4.TCP,
+			Outside: outside,
+		}
 		if key.Protocol == unix.IPPROTO_UDP {
 			frontend.Protocol = l4.UDP
 		}
@@ -51,6 +54,7 @@ func (n natTable) forget(selects Selector) (err error) {
 			doomed = append(doomed, entry.To.reversed())
 		}
 	}
+
 	for _, key := range doomed {
 		err = errors.Join(err, n.t.del(key))
 	}

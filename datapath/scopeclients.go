@@ -26,6 +26,7 @@ type sandbox struct {
 func (m *ScopeMap) SetHidden(pods []identity.Endpoint, complete bool) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	h := &m.hidden
 	cookies := map[sandbox]uint64{}
 	wanted := map[uint64]uint32{}
@@ -52,9 +53,11 @@ func (m *ScopeMap) SetHidden(pods []identity.Endpoint, complete bool) error {
 			stale = append(stale, cookie)
 		}
 	}
+
 	for _, cookie := range stale {
 		err = errors.Join(err, h.t.del(cookie))
 	}
+
 	for cookie, number := range wanted {
 		err = errors.Join(err, h.t.put(cookie, number))
 	}

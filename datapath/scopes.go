@@ -49,8 +49,13 @@ type ScopeMap struct {
 	open     openPorts
 }
 
-func newScopeMap(all *bpfMaps, exports kernelMap, nodes *table[bpfNodeKey, bpfNode]) (m *ScopeMap, err error) {
-	m = &ScopeMap{nodes: nodes, digests: map[identity.ClusterID]uint64{}, exported: map[identity.ClusterID]Exports{}}
+func newScopeMap(
+	all *bpfMaps, exports kernelMap, nodes *table[bpfNodeKey, bpfNode],
+) (m *ScopeMap, err error) {
+	m = &ScopeMap{
+		nodes: nodes, digests: map[identity.ClusterID]uint64{},
+		exported: map[identity.ClusterID]Exports{},
+	}
 	m.scopes.m, m.exports.m = all.PeerScopes, exports
 	m.hidden.t.m = all.HiddenSockets
 	for cluster, digest := range m.scopes.scan(&err) {
@@ -77,15 +82,19 @@ func (m *ScopeMap) exportsOf(cluster identity.ClusterID) Exports {
 // Limit lets a cluster reach only the given exports. digest identifies the scope
 // that they derive from, and must not be 0. If complete is false, the exports of
 // the same scope that are already in the kernel stay.
-func (m *ScopeMap) Limit(cluster identity.ClusterID, digest uint64, exports Exports, complete bool) error {
+func (m *ScopeMap) Limit(
+	cluster identity.ClusterID, digest uint64, exports Exports, complete bool,
+) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	// The digest is written last: the scope then takes effect with its exports,
 	// and a crash cannot leave it beside those of another scope.
 	var removeErr, addErr error
 	if complete || m.digests[cluster] != digest {
 		removeErr = m.removeOthers(cluster, exports)
 	}
+
 	have := m.exportsOf(cluster)
 	for e := range exports {
 		if _, ok := have[e]; ok {
@@ -118,20 +127,26 @@ func (m *ScopeMap) lift(cluster identity.ClusterID) error {
 func (m *ScopeMap) Prune(gone func(identity.ClusterID) bool) (pending bool, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	former := maps.Clone(m.digests)
-	maps.DeleteFunc(former, func(cluster identity.ClusterID, _ uint64) bool { return !gone(cluster) })
+	maps.DeleteFunc(former, func(cluster identity.ClusterID, _ uint64) bool {
+		return !gone(cluster)
+	})
 	if len(former) == 0 {
 		return false, nil
 	}
+
 	for _, node := range m.nodes.scan(&err) {
 		if cluster := identity.ClusterID(node.Cluster); former[cluster] != 0 {
 			delete(former, cluster)
 			pending = true
 		}
 	}
+
 	if err != nil {
 		return true, err
 	}
+
 	for cluster := range former {
 		err = errors.Join(err, m.lift(cluster))
 	}

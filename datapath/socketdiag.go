@@ -22,6 +22,7 @@ func findUDPSockets(processes []int, wanted map[uint64]LostSocket) (map[uint64]f
 		if syscall.Stat(netnsOf(process), &st) != nil || visited[st.Ino] {
 			continue
 		}
+
 		visited[st.Ino] = true
 		err := inNamespaceOf(process, func() error {
 			for _, family := range []uint8{unix.AF_INET, unix.AF_INET6} {
@@ -71,7 +72,8 @@ func (s foundSocket) destroy() error {
 		req := nl.NewNetlinkRequest(nl.SOCK_DESTROY, unix.NLM_F_ACK)
 		req.AddData(s)
 		if _, err := req.Execute(unix.NETLINK_INET_DIAG, 0); err != nil && !errors.Is(err, unix.ENOENT) {
-			return fmt.Errorf("close it; the kernel needs CONFIG_INET_DIAG_DESTROY for that: %w", err)
+			return fmt.Errorf("close it; the kernel needs CONFIG_INET_DIAG_DESTROY for that: %w",
+				err)
 		}
 		return nil
 	})
@@ -90,6 +92,7 @@ func (s foundSocket) Serialize() []byte {
 		copy(addresses[:16], s.ID.Source.To16())
 		copy(addresses[16:], s.ID.Destination.To16())
 	}
+
 	b := []byte{s.Family, unix.IPPROTO_UDP, 0, 0}
 	b = binary.NativeEndian.AppendUint32(b, 0xffffffff) // in any state
 	b = binary.BigEndian.AppendUint16(b, s.ID.SourcePort)

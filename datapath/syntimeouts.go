@@ -32,6 +32,7 @@ func (m *Maps) SetRTT(cluster identity.ClusterID, rtt time.Duration) error {
 	if err == nil {
 		err = m.settings.put(key, word&^(3<<shift)|doublings<<shift)
 	}
+
 	if err != nil {
 		return fmt.Errorf("set the SYN timeout of cluster %d: %w", cluster, err)
 	}

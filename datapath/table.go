@@ -44,6 +44,7 @@ func writeAll[K, V comparable](t *table[K, V], keys []K, values []V) error {
 			return nil
 		}
 	}
+
 	// Single writes tell a full map from other errors.
 	for i, key := range keys {
 		if err := t.write(key, values[i]); err != nil {
@@ -97,7 +98,9 @@ func (t *table[K, V]) scan(err *error) iter.Seq2[K, V] {
 	return func(yield func(K, V) bool) {
 		keys := make([]K, scanBatch)
 		values := make([]V, scanBatch)
-		(*rawTable)(t).scan(keys, values, err, func(i int) bool { return yield(keys[i], values[i]) })
+		(*rawTable)(t).scan(keys, values, err, func(i int) bool {
+			return yield(keys[i], values[i])
+		})
 	}
 }
 

@@ -21,8 +21,10 @@ func (m *TargetMap) Update(_ context.Context, t lb.Target) error {
 	if err != nil {
 		return err
 	}
+
 	m.b.mu.Lock()
 	defer m.b.mu.Unlock()
+
 	port := m.b.portID(t.Port)
 	for ; want.value.Copy < max(1, t.Copies); want.value.Copy++ {
 		if err := m.b.setTarget(port, want); err != nil {
@@ -52,9 +54,11 @@ func (m *TargetMap) Has(t lb.Target) bool {
 func (m *TargetMap) HasInherited(synced func(identity.ClusterID) bool) bool {
 	m.b.mu.Lock()
 	defer m.b.mu.Unlock()
+
 	if len(m.b.inherited) > 0 {
 		m.b.inherited = nil // A sync has confirmed most of them.
 	}
+
 	for _, svc := range m.b.services {
 		for _, slots := range svc.slots {
 			for _, be := range slots {
@@ -68,7 +72,9 @@ func (m *TargetMap) HasInherited(synced func(identity.ClusterID) bool) bool {
 }
 
 // Prune deletes stale targets of synced clusters.
-func (m *TargetMap) Prune(_ context.Context, desired iter.Seq[lb.Target], synced func(identity.ClusterID) bool) error {
+func (m *TargetMap) Prune(
+	_ context.Context, desired iter.Seq[lb.Target], synced func(identity.ClusterID) bool,
+) error {
 	keep := make(map[portID]map[backendKey]bool)
 	var last lb.PortKey
 	port := newPortID(last)
@@ -83,8 +89,10 @@ func (m *TargetMap) Prune(_ context.Context, desired iter.Seq[lb.Target], synced
 			keep[port][key] = true
 		}
 	}
+
 	m.b.mu.Lock()
 	defer m.b.mu.Unlock()
+
 	var errs []error
 	for port, svc := range m.b.services {
 		for key, be := range svc.backends {

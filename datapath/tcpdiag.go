@@ -72,7 +72,8 @@ func listTCPSocketsIn(states uint32, peers int, visit func(*tcpSocket)) error {
 
 func parseTCPSocket(message []byte) *tcpSocket {
 	s := &tcpSocket{
-		family: message[0], id: [diagIDLen]byte(message[4:]), inode: uint64(binary.NativeEndian.Uint32(message[68:])),
+		family: message[0], id: [diagIDLen]byte(message[4:]),
+		inode: uint64(binary.NativeEndian.Uint32(message[68:])),
 	}
 	end := func(port, address []byte) netip.AddrPort {
 		a := netip.AddrFrom16([16]byte(address)).Unmap()
@@ -84,6 +85,7 @@ func parseTCPSocket(message []byte) *tcpSocket {
 	s.local, s.remote = end(s.id[0:], s.id[4:]), end(s.id[2:], s.id[20:])
 	s.cookie = uint64(binary.NativeEndian.Uint32(s.id[44:]))<<32 | uint64(binary.NativeEndian.Uint32(s.id[40:]))
 	attributes := message[diagMessageLen:]
+
 	// Kernels differ in the length of tcp_info.
 	copy(unsafe.Slice((*byte)(unsafe.Pointer(&s.info)), unsafe.Sizeof(s.info)), netlinkAttribute(attributes, diagInfo))
 	copy(unsafe.Slice((*byte)(unsafe.Pointer(&s.peer)), unsafe.Sizeof(s.peer)),

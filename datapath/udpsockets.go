@@ -58,7 +58,8 @@ func (s *UDPSockets) Lost() (lost []LostSocket, err error) {
 	for {
 		n, err := s.peers.BatchLookup(&cursor, cookies, peers, nil)
 		if err != nil && !errors.Is(err, ebpf.ErrKeyNotExist) {
-			return nil, fmt.Errorf("listing the UDP sockets that are connected to services: %w", err)
+			return nil, fmt.Errorf("listing the UDP sockets that are connected to services: %w",
+				err)
 		}
 		lost = append(lost, s.b.lostSockets(cookies[:n], peers[:n])...)
 		if err != nil {
@@ -88,9 +89,13 @@ func (b *balancer) lostSockets(cookies []uint64, peers []bpfUdpPeer) (lost []Los
 
 // lostBackend reports whether a socket needs another backend, and why.
 func (b *balancer) lostBackend(p bpfUdpPeer) (why LostSocket, lost bool) {
-	key := bpfFrontendKey{Address: p.Service, Port: p.ServicePort, Protocol: unix.IPPROTO_UDP, Cluster: redirectSpace}
+	key := bpfFrontendKey{
+		Address: p.Service, Port: p.ServicePort, Protocol: unix.IPPROTO_UDP,
+		Cluster: redirectSpace,
+	}
 	redirect := b.frontends[frontendID{bpfFrontendKey: key}]
 	svc := b.byID[redirect.Service]
+
 	// With exemptions, the socket may be one that the redirect does not apply to.
 	exempts := redirect.Flags&uint8(bpfFrontendFlagFRONTEND_EXEMPTS_BACKENDS) != 0
 	if svc == nil || len(svc.backends) == 0 ||
@@ -98,9 +103,11 @@ func (b *balancer) lostBackend(p bpfUdpPeer) (why LostSocket, lost bool) {
 		key.Cluster = addressSpace
 		svc = b.byID[b.frontends[frontendID{bpfFrontendKey: key}].Service]
 	}
+
 	if svc == nil {
 		return why, false
 	}
+
 	be := svc.backends[backendKey{address: p.Backend, port: toBE16(p.BackendPort)}]
 	if be == nil {
 		return LostSocket{NoneInBoundary: len(svc.backends) == 0}, len(svc.backends) > 0 || svc.excluded != ""
@@ -133,10 +140,12 @@ func (s *UDPSockets) Reconnect(lost []LostSocket) error {
 		left[l.cookie] = l
 		processes[l.process] = true
 	}
+
 	var errs []error
 	for process := range processes {
 		errs = append(errs, reconnectInProcess(process, nil, left))
 	}
+
 	if len(left) == 0 {
 		return nil
 	}
@@ -169,10 +178,12 @@ func (s *UDPSockets) search(left map[uint64]LostSocket, errs []error) error {
 	if err != nil {
 		return fmt.Errorf("listing processes: %w", err)
 	}
+
 	found, err := findUDPSockets(processes, left)
 	if err != nil {
 		return errors.Join(append(errs, err)...)
 	}
+
 	inodes := map[uint64]bool{}
 	for cookie := range left {
 		at, ok := found[cookie]
@@ -185,12 +196,14 @@ func (s *UDPSockets) search(left map[uint64]LostSocket, errs []error) error {
 			errs = append(errs, fmt.Errorf("remove a closed UDP socket's entry: %w", err))
 		}
 	}
+
 	for _, process := range processes {
 		if len(left) == 0 {
 			return nil
 		}
 		errs = append(errs, reconnectInProcess(process, inodes, left))
 	}
+
 	for cookie, l := range left {
 		errs = append(errs, fmt.Errorf("closed a UDP socket of process %d connected to %s because its backend %s is "+
 			"gone and it could not be moved to another",
@@ -206,11 +219,13 @@ func reconnectSocket(fd int) error {
 	if err != nil {
 		return fmt.Errorf("get the socket's family: %w", err)
 	}
+
 	again := netip.AddrFrom4([4]byte{192, 0, 0, 8})
 	var to unix.Sockaddr = &unix.SockaddrInet4{Addr: again.As4()}
 	if family == unix.AF_INET6 {
 		to = &unix.SockaddrInet6{Addr: again.As16()}
 	}
+
 	err = unix.Connect(fd, to)
 	if errors.Is(err, unix.ENOTCONN) || errors.Is(err, unix.ECONNREFUSED) {
 		return nil // The application connected it elsewhere meanwhile, or the last backend is gone.
@@ -218,6 +233,7 @@ func reconnectSocket(fd int) error {
 	if err != nil {
 		return fmt.Errorf("reconnect it: %w", err)
 	}
+
 	// Clear any pending error from the previous backend's node.
 	_, err = unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_ERROR)
 	return err

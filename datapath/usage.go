@@ -87,6 +87,7 @@ func (m *Meter) Count(now time.Time) (err error) {
 		if !g.isDue(now) {
 			continue
 		}
+
 		began := time.Now()
 		lost := valueOf(g.lost)
 		writes := valueOf(g.writes)
@@ -97,6 +98,7 @@ func (m *Meter) Count(now time.Time) (err error) {
 			err = errors.Join(err, fmt.Errorf("count %s: %w", g.pin, failed))
 			continue
 		}
+
 		m.mu.Lock()
 		g.usage = usage
 		g.lostAt = lost

@@ -40,22 +40,29 @@ const wireGuardTag = 0xca5e0000
 // slot's previous one. It is idempotent and safe for concurrent use.
 func (d *Datapath) AttachWireGuard(slot uint8, ifindex int) error {
 	if slot >= identity.TunnelSlots || d.wireguard[slot].FromWireguard == nil {
-		return fmt.Errorf("WireGuard's slot %d has no tunnel address: give the node a pod CIDR", slot)
+		return fmt.Errorf("WireGuard's slot %d has no tunnel address: give the node a pod CIDR",
+			slot)
 	}
+
 	link, err := netlink.LinkByIndex(ifindex)
 	if err != nil {
 		return fmt.Errorf("finding WireGuard's device %d of slot %d: %w", ifindex, slot, err)
 	}
+
 	if header, ok := linkHeaders[link.Attrs().EncapType]; !ok || header != noHeader {
 		return fmt.Errorf("device %s of slot %d has type %s instead of WireGuard: remove or rename it",
 			link.Attrs().Name, slot, link.Attrs().EncapType)
 	}
+
 	d.wireguardMu.Lock()
 	defer d.wireguardMu.Unlock()
+
 	programs := &d.wireguard[slot]
 	return errors.Join(
-		d.attacher.move(fmt.Sprintf("wireguard%d-egress", slot), ifindex, egress, programs.ToWireguard),
-		d.attacher.move(fmt.Sprintf("wireguard%d-ingress", slot), ifindex, ingress, programs.FromWireguard),
+		d.attacher.move(fmt.Sprintf("wireguard%d-egress",
+			slot), ifindex, egress, programs.ToWireguard),
+		d.attacher.move(fmt.Sprintf("wireguard%d-ingress",
+			slot), ifindex, ingress, programs.FromWireguard),
 		d.settings.put(uint32(bpfSettingSETTING_WIREGUARD_LINKS)+uint32(slot), uint32(ifindex)),
 	)
 }

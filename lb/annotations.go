@@ -50,6 +50,7 @@ func ParseAnnotations(annotations map[string]string) (Options, error) {
 			return Options{}, err
 		}
 	}
+
 	options := Options{Affinity: AffinityNone}
 	options.Global = annotations[AnnotationGlobal] == "true"
 	if annotations[AnnotationSyncSlices] == "true" && !options.Global {
@@ -57,6 +58,7 @@ func ParseAnnotations(annotations map[string]string) (Options, error) {
 			"annotation %s: true requires %s: true, because the endpoints come from the same service in other clusters",
 			AnnotationSyncSlices, AnnotationGlobal)
 	}
+
 	options.Shared = options.Global && annotations[AnnotationShared] != "false"
 	if affinity, ok := annotations[AnnotationAffinity]; ok {
 		options.Affinity = Affinity(affinity)
@@ -88,7 +90,8 @@ func checkAnnotation(key, value string) error {
 			}
 		}
 		if HasMistypedPrefix(key) {
-			return fmt.Errorf("annotation %s is not known; did you mean %s?", validate.Quote(key), meantAnnotation(key))
+			return fmt.Errorf("annotation %s is not known; did you mean %s?",
+				validate.Quote(key), meantAnnotation(key))
 		}
 	case a.Replacement != "":
 		return fmt.Errorf("annotation %s is Cilium's deprecated name: use %s", key, a.Replacement)
@@ -97,7 +100,8 @@ func checkAnnotation(key, value string) error {
 			key, validate.Quote(value), strings.Join(a.Choices, ", "))
 	case l7Annotations[key] != nil:
 		if err := l7Annotations[key](new(L7Options), value); err != nil {
-			return fmt.Errorf("annotation %s has the value %s; want %w", key, validate.Quote(value), err)
+			return fmt.Errorf("annotation %s has the value %s; want %w",
+				key, validate.Quote(value), err)
 		}
 	case key == AnnotationOnlyClusters:
 		if err := OnlyClusters(map[string]string{key: value}).Check(); err != nil {

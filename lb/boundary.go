@@ -58,9 +58,12 @@ func Excluded(views ...ServiceView) ClusterSet {
 	if len(views) == 0 || (views[0].Boundary.Selector == "" && len(views[0].Unimported) == 0) {
 		return ""
 	}
+
 	var ids []string
 	add := func(cluster string, id uint8) {
-		mayUse := func(v ServiceView) bool { return v.Boundary.Admits(cluster) && !slices.Contains(v.Unimported, cluster) }
+		mayUse := func(v ServiceView) bool {
+			return v.Boundary.Admits(cluster) && !slices.Contains(v.Unimported, cluster)
+		}
 		if !slices.ContainsFunc(views, mayUse) {
 			ids = append(ids, strconv.Itoa(int(id)))
 		}
@@ -69,6 +72,7 @@ func Excluded(views ...ServiceView) ClusterSet {
 	for cluster, id := range views[0].Peers {
 		add(cluster, id)
 	}
+
 	slices.Sort(ids)
 	return ClusterSet(strings.Join(ids, ","))
 }

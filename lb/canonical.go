@@ -36,6 +36,7 @@ func canonicalSlice(value []byte, backends []SliceBackend) (s Slice, ok bool) {
 	if len(value) > codec.MaxValue {
 		return s, false
 	}
+
 	r := canonjson.Reader(value)
 	s.Cluster = r.Text(`{"cluster":"`)
 	s.ClusterID = uint8(r.Uint(`,"clusterID":`, 8))
@@ -45,10 +46,12 @@ func canonicalSlice(value []byte, backends []SliceBackend) (s Slice, ok bool) {
 	s.Node = r.Text(`,"node":"`)
 	s.Incarnation = r.Uint(`,"incarnation":`, 64)
 	s.Sequence = r.Uint(`,"sequence":`, 64)
+
 	// The fields whose prefix has a brace are required.
 	if s.Cluster == "" || s.Service.Namespace == "" || s.Slice == "" || !r.Skip(`,"ports":[{`) {
 		return s, false
 	}
+
 	for more := true; more; more = r.Skip("},{") {
 		port, ok := canonicalPort(&r)
 		if !ok {
@@ -56,13 +59,16 @@ func canonicalSlice(value []byte, backends []SliceBackend) (s Slice, ok bool) {
 		}
 		s.Ports = append(s.Ports, port)
 	}
+
 	if !r.Skip(`}],"backends":[{`) {
 		return s, false
 	}
+
 	s.Backends = backends[:0]
 	if backends == nil {
 		s.Backends = make([]SliceBackend, 0, min(strings.Count(string(r), "{")+1, MaxSliceBackends))
 	}
+
 	for more := true; more; more = r.Skip("},{") {
 		ip, err := netip.ParseAddr(r.Text(`"ip":"`))
 		if err != nil {

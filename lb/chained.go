@@ -12,7 +12,9 @@ func (v ServiceView) serves(s *Service) bool {
 		return true
 	}
 	restricted := v.hasUse(Restricted) ||
-		(v.Access.Guarded && slices.ContainsFunc(s.Ports, func(p ServicePort) bool { return v.Access.pending(p.key()) }))
+		(v.Access.Guarded && slices.ContainsFunc(s.Ports, func(p ServicePort) bool {
+			return v.Access.pending(p.key())
+		}))
 	proxied := v.asksForL7(s) || v.hasMeshRoutes() || len(v.Proxied) > 0
 	return s.Cluster == v.Self && (restricted || proxied)
 }

@@ -23,6 +23,7 @@ func (c Channel) CheckSlice(s Slice, owner identity.Node) error {
 	if err := c.CheckOrigin(what, s.Cluster, identity.ClusterID(s.ClusterID)); err != nil {
 		return err
 	}
+
 	for _, b := range s.Backends {
 		err := error(nil)
 		if s.OfCluster() {

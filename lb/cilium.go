@@ -13,7 +13,9 @@ import (
 // [ParseAnnotations]. It returns a copy in which Cilium's legacy names are
 // replaced by the current ones and unimplemented annotations are removed, with
 // a warning for each removal. Store the copy: ParseAnnotations rejects both kinds.
-func NormalizeAnnotations(given map[string]string) (normalized map[string]string, warnings []string) {
+func NormalizeAnnotations(
+	given map[string]string,
+) (normalized map[string]string, warnings []string) {
 	normalized = maps.Clone(given)
 	for _, key := range slices.Sorted(maps.Keys(given)) {
 		var instead string
@@ -30,6 +32,7 @@ func NormalizeAnnotations(given map[string]string) (normalized map[string]string
 		if strings.HasPrefix(key, "lbipam.cilium.io/") || strings.HasPrefix(key, "io.cilium/lb-ipam-") {
 			instead = "the address pool does not share addresses between Services"
 		}
+
 		if instead != "" {
 			delete(normalized, key)
 			warnings = append(warnings,

@@ -21,10 +21,13 @@ const maxTries = 1 << 16
 // the name and the addresses in use, so a recreated service usually gets the
 // same IP. It skips the first and last address of cidr, and returns
 // [ErrNoClusterIP] if no other is free.
-func AllocateClusterIP(cidr netip.Prefix, service Name, used func(netip.Addr) bool) (netip.Addr, error) {
+func AllocateClusterIP(
+	cidr netip.Prefix, service Name, used func(netip.Addr) bool,
+) (netip.Addr, error) {
 	if !cidr.IsValid() || cidr.Addr().Is4In6() || hostBits(cidr) < 2 {
 		return netip.Addr{}, fmt.Errorf("service CIDR %s must be at least a /30 for IPv4 or a /126 for IPv6", cidr)
 	}
+
 	// In an IPv6 CIDR with more than 2^63 addresses, use only the first 2^63.
 	size := uint64(1)<<min(63, hostBits(cidr)) - 2
 	hash := fnv.New64a()
@@ -36,7 +39,8 @@ func AllocateClusterIP(cidr netip.Prefix, service Name, used func(netip.Addr) bo
 			return a, nil
 		}
 	}
-	return netip.Addr{}, fmt.Errorf("%w in %s: all %d addresses tried are in use", ErrNoClusterIP, cidr, tries)
+	return netip.Addr{}, fmt.Errorf("%w in %s: all %d addresses tried are in use",
+		ErrNoClusterIP, cidr, tries)
 }
 
 func hostBits(p netip.Prefix) int { return p.Addr().BitLen() - p.Bits() }

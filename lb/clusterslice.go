@@ -15,6 +15,7 @@ func (s Service) Exported() Service {
 	for i := range s.Ports {
 		s.Ports[i].NodePort = 0
 	}
+
 	s.Selector = nil
 	s.ExternalIPs = nil
 	s.RestrictedIPs = nil
@@ -26,9 +27,12 @@ func (s Service) Exported() Service {
 	if !s.Shared {
 		s.Unready = 0
 	}
+
 	s.Annotations = maps.Clone(s.Annotations)
 	maps.DeleteFunc(s.Annotations, func(key, _ string) bool {
-		return !slices.ContainsFunc(annotationPrefixes, func(p string) bool { return strings.HasPrefix(key, p) })
+		return !slices.ContainsFunc(annotationPrefixes, func(p string) bool {
+			return strings.HasPrefix(key, p)
+		})
 	})
 	return s
 }
@@ -64,9 +68,11 @@ func ClusterSlice(backends []Backend) (Slice, error) {
 				first.Slice, first.Service, first.Address, b.Address)
 		}
 		s.Backends = append(s.Backends, SliceBackend{
-			Address: b.Address, Endpoint: b.Endpoint, Node: b.Node, Terminating: b.Terminating, Hostname: b.Hostname,
+			Address: b.Address, Endpoint: b.Endpoint, Node: b.Node, Terminating: b.Terminating,
+			Hostname: b.Hostname,
 		})
 	}
+
 	slices.SortFunc(s.Backends, func(a, b SliceBackend) int { return a.Address.Compare(b.Address) })
 	return s, nil
 }

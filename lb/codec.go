@@ -60,19 +60,23 @@ func decodeService(key string, value []byte) (Service, error) {
 	if err != nil {
 		return Service{}, err
 	}
+
 	var stored storedService
 	if err := codec.Unmarshal(value, &stored); err != nil {
 		return Service{}, err
 	}
+
 	s := stored.Service
 	s.Shared = s.Shared || stored.SharedWithControls
 	check := CheckService
 	if len(value) <= codec.MaxValue/8 { // Encoding it again turns a byte into at most six.
 		check = checkServiceFields
 	}
+
 	if err := check(s); err != nil {
 		return Service{}, err
 	}
+
 	if want := (Name{parts[1], parts[2]}); s.Cluster != parts[0] || s.Name != want {
 		return Service{}, fmt.Errorf("the value is for %s in cluster %s, but the key is for %s in cluster %s",
 			s.Name, s.Cluster, want, parts[0])
@@ -86,7 +90,8 @@ func CheckService(s Service) error {
 		return err
 	}
 	if size := len(EncodeService(s)); size > codec.MaxValue {
-		return fmt.Errorf("it is %d bytes, at most %d are allowed: shorten its annotations", size, codec.MaxValue)
+		return fmt.Errorf("it is %d bytes, at most %d are allowed: shorten its annotations",
+			size, codec.MaxValue)
 	}
 	return nil
 }
@@ -95,10 +100,12 @@ func checkServiceFields(s Service) error {
 	if err := checkOwner(s.Cluster, s.ClusterID, s.Name); err != nil {
 		return err
 	}
+
 	switch s.Affinity {
 	case AffinityNone, AffinityLocal, AffinityRemote, AffinityNearest:
 	default:
-		return fmt.Errorf("affinity %s is not one of none, local, remote, nearest", validate.Quote(string(s.Affinity)))
+		return fmt.Errorf("affinity %s is not one of none, local, remote, nearest",
+			validate.Quote(string(s.Affinity)))
 	}
 	if s.Shared && !s.Global {
 		return errors.New("it is shared but not global")
@@ -107,14 +114,18 @@ func checkServiceFields(s Service) error {
 		return err
 	}
 	if s.SessionAffinity > MaxSessionAffinity {
-		return fmt.Errorf("session affinity of %d s, at most %d are allowed", s.SessionAffinity, MaxSessionAffinity)
+		return fmt.Errorf("session affinity of %d s, at most %d are allowed",
+			s.SessionAffinity, MaxSessionAffinity)
 	}
 	if len(s.Selector) > MaxSelector {
-		return fmt.Errorf("selector has %d labels, at most %d are allowed", len(s.Selector), MaxSelector)
+		return fmt.Errorf("selector has %d labels, at most %d are allowed",
+			len(s.Selector), MaxSelector)
 	}
 	if len(s.Annotations) > MaxAnnotations {
-		return fmt.Errorf("%d annotations, at most %d are allowed", len(s.Annotations), MaxAnnotations)
+		return fmt.Errorf("%d annotations, at most %d are allowed",
+			len(s.Annotations), MaxAnnotations)
 	}
+
 	if text, exports := s.Annotations[AnnotationExport]; exports {
 		if _, err := DecodeExport(text); err != nil {
 			return fmt.Errorf("annotation %s: %w", AnnotationExport, err)
@@ -131,7 +142,8 @@ func checkFrontends(s Service) error {
 	case !s.Headless && len(s.ClusterIPs) == 0, len(s.ClusterIPs) > MaxClusterIPs:
 		return fmt.Errorf("%d cluster IPs, 1 to %d are allowed", len(s.ClusterIPs), MaxClusterIPs)
 	case len(s.ExternalIPs) > MaxExternalIPs:
-		return fmt.Errorf("%d external IPs, at most %d are allowed", len(s.ExternalIPs), MaxExternalIPs)
+		return fmt.Errorf("%d external IPs, at most %d are allowed",
+			len(s.ExternalIPs), MaxExternalIPs)
 	}
 	if err := checkAddresses("cluster IP", s.ClusterIPs); err != nil {
 		return err
@@ -142,11 +154,13 @@ func checkFrontends(s Service) error {
 	if slices.ContainsFunc(s.SourceRanges, func(r netip.Prefix) bool { return !r.IsValid() }) {
 		return errors.New("a source range is not valid")
 	}
+
 	if !s.Headless || len(s.Ports) > 0 { // A headless service may have no ports.
 		if err := CheckPorts(s.Ports); err != nil {
 			return err
 		}
 	}
+
 	for _, p := range s.Ports {
 		if p.Protocol == l4.TCP && p.NodePort != 0 && p.NodePort == s.HealthCheckNodePort {
 			return fmt.Errorf("node port %d of port %d/%s is also the health check node port",
@@ -179,6 +193,7 @@ func CheckPorts(ports []ServicePort) error {
 	if len(ports) == 0 || len(ports) > MaxPorts {
 		return fmt.Errorf("%d ports, 1 to %d are allowed", len(ports), MaxPorts)
 	}
+
 	type number struct {
 		protocol l4.Protocol
 		port     uint16
@@ -194,12 +209,16 @@ func CheckPorts(ports []ServicePort) error {
 			return err
 		}
 		if len(ports) > 1 && p.Name == "" {
-			return fmt.Errorf("port %d/%s needs a name, because the service has several ports", p.Port, p.Protocol)
+			return fmt.Errorf("port %d/%s needs a name, because the service has several ports",
+				p.Port, p.Protocol)
 		}
+
 		n := number{p.Protocol, p.Port}
 		if names[p.Name] || numbers[n] {
-			return fmt.Errorf("port %s %d/%s is declared twice", validate.Quote(p.Name), p.Port, p.Protocol)
+			return fmt.Errorf("port %s %d/%s is declared twice",
+				validate.Quote(p.Name), p.Port, p.Protocol)
 		}
+
 		names[p.Name] = true
 		numbers[n] = true
 		onNodes := number{p.Protocol, p.NodePort}
@@ -267,6 +286,7 @@ func decodeSlice(key string, value []byte, backends []SliceBackend) (Slice, erro
 	if err != nil {
 		return Slice{}, err
 	}
+
 	s, err := unmarshalSlice(value, backends)
 	if err != nil {
 		return Slice{}, err
@@ -274,6 +294,7 @@ func decodeSlice(key string, value []byte, backends []SliceBackend) (Slice, erro
 	if err := CheckSlice(s); err != nil {
 		return Slice{}, err
 	}
+
 	if s.Key() != key {
 		return Slice{}, fmt.Errorf(
 			"the value is for slice %s of %s in cluster %s, but the key is for %s of %s/%s in cluster %s",
@@ -310,11 +331,13 @@ func checkSliceName(s Slice) error {
 		}
 		return nil
 	}
+
 	if err := validate.Name("node", s.Node); err != nil {
 		return err
 	}
 	if _, ok := sliceIndex(s.Node, s.Slice); !ok {
-		return fmt.Errorf("slice name %s is neither %s nor %s.NUMBER", validate.Quote(s.Slice), s.Node, s.Node)
+		return fmt.Errorf("slice name %s is neither %s nor %s.NUMBER",
+			validate.Quote(s.Slice), s.Node, s.Node)
 	}
 	return nil
 }
@@ -323,6 +346,7 @@ func checkBackendPorts(ports []BackendPort) error {
 	if len(ports) > MaxPorts { // A headless service may have none.
 		return fmt.Errorf("%d ports, at most %d are allowed", len(ports), MaxPorts)
 	}
+
 	names := map[string]bool{}
 	for _, p := range ports {
 		if err := checkPort(p.Name, p.Protocol, p.Port); err != nil {
@@ -340,6 +364,7 @@ func checkBackends(s Slice) error {
 	if len(s.Backends) == 0 || len(s.Backends) > MaxSliceBackends {
 		return fmt.Errorf("%d backends, 1 to %d are allowed", len(s.Backends), MaxSliceBackends)
 	}
+
 	var highest netip.Addr
 	for i, b := range s.Backends {
 		if err := validate.Address(b.Address); err != nil {
@@ -369,11 +394,13 @@ func checkBackend(s Slice, b SliceBackend) error {
 			return err
 		}
 	}
+
 	switch {
 	case b.Node == "" || b.Node == s.Node:
 		return nil
 	case !s.OfCluster():
-		return fmt.Errorf("it claims to be on node %s, but the slice belongs to node %s", validate.Quote(b.Node), s.Node)
+		return fmt.Errorf("it claims to be on node %s, but the slice belongs to node %s",
+			validate.Quote(b.Node), s.Node)
 	}
 	return validate.Name("node", b.Node)
 }

@@ -85,6 +85,7 @@ func (s Service) WithControls(accessOf func(Name) Access) Service {
 	if name, _ := s.DerivedOf(); s.Shared && exported {
 		source = accessOf(name)
 	}
+
 	s.Ports = slices.Clone(s.Ports)
 	for i := range s.Ports {
 		p := &s.Ports[i]
@@ -147,7 +148,8 @@ type Withheld struct {
 
 // String gives the cause and the fix.
 func (w Withheld) String() string {
-	text := fmt.Sprintf("the backends of service %s port %s in %s are not used, because ", w.Service, w.Port, w.Cluster)
+	text := fmt.Sprintf("the backends of service %s port %s in %s are not used, because ",
+		w.Service, w.Port, w.Cluster)
 	kinds := Controls(strings.ReplaceAll(string(w.Missing), RouteControl, "")).With("").kinds()
 	if slices.Contains(kinds, ControlClosed) {
 		return text + "its access control there is invalid or not applied yet: see the status of " + w.Cluster

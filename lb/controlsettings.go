@@ -84,7 +84,8 @@ func (s ControlSettings) within(limit int) ControlSettings {
 // check accepts any content, because no settings are as strict as invalid ones.
 func (s ControlSettings) check() error {
 	if len(s) > maxControlSettings {
-		return fmt.Errorf("the settings of access controls have %d bytes, at most %d are allowed", len(s), maxControlSettings)
+		return fmt.Errorf("the settings of access controls have %d bytes, at most %d are allowed",
+			len(s), maxControlSettings)
 	}
 	return nil
 }
@@ -116,7 +117,9 @@ func (s ControlSetting) metBy(own ControlSetting) bool {
 		return false
 	}
 
-	return every(own.AnyOf, func(way ControlBounds) bool { return slices.ContainsFunc(s.AnyOf, way.within) })
+	return every(own.AnyOf, func(way ControlBounds) bool {
+		return slices.ContainsFunc(s.AnyOf, way.within)
+	})
 }
 
 // within reports whether b is at least as strict as outer.

@@ -29,7 +29,8 @@ type Preference struct {
 // Preference returns how requests choose among clusters, without ByRTT.
 func (o *L7Options) Preference() Preference {
 	p := Preference{
-		Affinity: o.Affinity, Weights: o.Weights, Failover: o.Failover, Tiers: o.Tiers, MinReady: DefaultMinReady,
+		Affinity: o.Affinity, Weights: o.Weights, Failover: o.Failover, Tiers: o.Tiers,
+		MinReady: DefaultMinReady,
 	}
 	if !o.MinReady.IsZero() {
 		o.MinReady.applyTo(&p)
@@ -79,7 +80,9 @@ func (c *Candidate) Count(t *Target, ready bool, n int) {
 // Candidates counts a port's targets by cluster, sorted by name. As in the
 // datapath, quarantined ones are ready if there are no others: it fails open.
 func Candidates(targets []Target) (all []Candidate, failsOpen bool) {
-	failsOpen = len(targets) > 0 && !slices.ContainsFunc(targets, func(t Target) bool { return !t.Quarantined })
+	failsOpen = len(targets) > 0 && !slices.ContainsFunc(targets, func(t Target) bool {
+		return !t.Quarantined
+	})
 	for i := range targets {
 		t := &targets[i]
 		CandidateOf(&all, t).Count(t, failsOpen || !t.Quarantined, 1)
@@ -127,10 +130,16 @@ func Decide(p Preference, candidates []Candidate) Decision {
 	d := Decision{Clusters: make([]ClusterShare, len(candidates)), preference: p}
 	byRank := make([]*ClusterShare, len(candidates))
 	for i, c := range candidates {
-		d.Clusters[i].Candidate, byRank[i] = c, &d.Clusters[i]
+		byRank[i] = &d.Clusters[i]
+		d.Clusters[i].Candidate = c
 		d.Clusters[i].Rank, d.Clusters[i].Weight = p.rank(c)
 	}
-	slices.SortStableFunc(byRank, func(a, b *ClusterShare) int { return cmp.Compare(a.Rank, b.Rank) })
+	slices.SortStableFunc(byRank, func(a, b *ClusterShare) int {
+		return cmp.Compare(a.Rank, b.Rank)
+	})
+
+	// Each rank takes what it can serve, and leaves the rest to the next. left is a
+	// fraction of all traffic, and less than 1e-9 is a rounding error.
 	left := 1.0
 	for len(byRank) > 0 {
 		n := 1
@@ -143,6 +152,7 @@ func Decide(p Preference, candidates []Candidate) Decision {
 		}
 		byRank = byRank[n:]
 	}
+
 	if left < 1 {
 		// If all ranks together are short of backends, each takes more.
 		for i := range d.Clusters {
@@ -205,26 +215,31 @@ func (p *Preference) fill(level []*ClusterShare, left float64) (taken float64) {
 	var ready, total int
 	for _, c := range level {
 		ready += c.Ready
-		total = total + max(c.Ready, c.Total)
+		total += max(c.Ready, c.Total)
 		if c.Weight > 0 {
 			c.Share = float64(c.Weight) * p.Capacity(c.Ready, c.Total)
 		} else if c.Ready > 0 {
-			c.Share = cmp.Or(c.Size, float64(c.Ready)) * (float64(c.ReadyIn(c.Near)) / float64(c.Ready))
+			nearPart := float64(c.ReadyIn(c.Near)) / float64(c.Ready)
+			c.Share = cmp.Or(c.Size, float64(c.Ready)) * nearPart
 		}
 		if c.Ready > 0 {
 			part := 1 - float64(c.Withheld)/100
-			c.Share = c.Share * part
+			c.Share *= part
 			ramped = max(ramped, part)
 		}
 		sum += c.Share
 	}
+
 	if sum == 0 {
 		return 0
 	}
+
 	taken = left
 	if level[0].Weight == 0 {
 		taken = min(left, ramped*p.Capacity(ready, total))
 	}
+
+	// So far the shares are relative weights. Scale them to add up to taken.
 	for _, c := range level {
 		c.Share *= taken / sum
 	}

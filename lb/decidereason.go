@@ -86,7 +86,9 @@ func (d Decision) clustersReason(used []ClusterShare) (code, reason string) {
 	case first.Weight > 0:
 		return "", d.weightsReason(used)
 	case first.Rank != last.Rank:
-		return CodeSpillover, "spillover: " + d.shortages(func(c ClusterShare) bool { return c.Rank < last.Rank })
+		return CodeSpillover, "spillover: " + d.shortages(func(c ClusterShare) bool {
+			return c.Rank < last.Rank
+		})
 	case len(p.Failover) > 0 && first.Rank == 0:
 		return "", "first in the failover order"
 	case first.Rank < len(p.Failover):
@@ -129,9 +131,11 @@ func (d Decision) shortages(among func(ClusterShare) bool) string {
 		case c.Withheld > 0:
 			parts = append(parts, c.Cluster+" is ramping up")
 		case c.Unhealthy > 0 && p.Capacity(c.Ready, c.Total) < 1:
-			parts = append(parts, fmt.Sprintf("%s has %d of %d healthy", c.Cluster, c.Ready, c.Total))
+			parts = append(parts, fmt.Sprintf("%s has %d of %d healthy",
+				c.Cluster, c.Ready, c.Total))
 		case c.Ready < p.MinCount:
-			parts = append(parts, fmt.Sprintf("%s has %d ready and needs %d", c.Cluster, c.Ready, p.MinCount))
+			parts = append(parts, fmt.Sprintf("%s has %d ready and needs %d",
+				c.Cluster, c.Ready, p.MinCount))
 		case p.Capacity(c.Ready, c.Total) < 1:
 			parts = append(parts, fmt.Sprintf("%s has %d of %d ready", c.Cluster, c.Ready, c.Total))
 		}

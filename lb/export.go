@@ -106,15 +106,19 @@ func (e *Export) Check() error {
 	if err := checkExportPorts(e.Ports); err != nil {
 		return err
 	}
+
 	switch {
 	case len(e.Ports) == 0 && !e.Headless:
 		return errors.New("it has no ports")
 	case e.SessionAffinity > MaxSessionAffinity:
-		return fmt.Errorf("session affinity of %d s, at most %d are allowed", e.SessionAffinity, MaxSessionAffinity)
+		return fmt.Errorf("session affinity of %d s, at most %d are allowed",
+			e.SessionAffinity, MaxSessionAffinity)
 	case !slices.Contains([]string{"", "Cluster", "Local"}, e.InternalTrafficPolicy):
-		return fmt.Errorf("internal traffic policy %s is not Cluster or Local", validate.Quote(e.InternalTrafficPolicy))
+		return fmt.Errorf("internal traffic policy %s is not Cluster or Local",
+			validate.Quote(e.InternalTrafficPolicy))
 	case e.TrafficDistribution != "" && !validate.LabelName().MatchString(e.TrafficDistribution):
-		return fmt.Errorf("traffic distribution %s is invalid", validate.Quote(e.TrafficDistribution))
+		return fmt.Errorf("traffic distribution %s is invalid",
+			validate.Quote(e.TrafficDistribution))
 	case len(e.Families) > 2 || (len(e.Families) == 2 && e.Families[0] == e.Families[1]):
 		return fmt.Errorf("it must have one or two IP families, not %.80q", e.Families)
 	case slices.ContainsFunc(e.Families, func(f string) bool { return f != IPv4.String() && f != IPv6.String() }):
@@ -127,6 +131,7 @@ func checkExportPorts(ports []ExportPort) error {
 	if len(ports) > MaxPorts {
 		return fmt.Errorf("%d ports, at most %d are allowed", len(ports), MaxPorts)
 	}
+
 	for i, p := range ports {
 		protocol := p.Protocol
 		if protocol == SCTP {
@@ -156,16 +161,21 @@ func (e *Export) checkMetadata() error {
 		return fmt.Errorf("%d labels and %d annotations are exported, at most %d of each are allowed",
 			len(e.Labels), len(e.Annotations), maxExported)
 	}
+
 	for key, value := range e.Labels {
 		if !validate.IsMetadataKey(key) || (value != "" && !validate.LabelName().MatchString(value)) {
-			return fmt.Errorf("exported label %s: %s is not a valid Kubernetes label", validate.Quote(key), validate.Quote(value))
+			return fmt.Errorf("exported label %s: %s is not a valid Kubernetes label",
+				validate.Quote(key), validate.Quote(value))
 		}
 	}
+
 	for key := range e.Annotations {
 		if !validate.IsMetadataKey(key) {
-			return fmt.Errorf("exported annotation %s is not a valid Kubernetes annotation", validate.Quote(key))
+			return fmt.Errorf("exported annotation %s is not a valid Kubernetes annotation",
+				validate.Quote(key))
 		}
 	}
+
 	if size := len(encode(e)); size > maxExportSize {
 		return fmt.Errorf("it is %d bytes, at most %d are allowed: export fewer or shorter labels and annotations",
 			size, maxExportSize)

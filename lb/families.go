@@ -54,9 +54,11 @@ func (r FamilyRequest) Resolve(ranges []netip.Prefix) ([]Family, error) {
 	for _, p := range ranges {
 		has = append(has, FamilyOf(p.Addr()))
 	}
+
 	if len(has) == 0 {
 		return nil, errors.New("the cluster has no service CIDR")
 	}
+
 	for _, f := range r.Families {
 		if !slices.Contains(has, f) {
 			return nil, fmt.Errorf("%s was requested, but the cluster's service CIDRs %s do not include that "+
@@ -64,18 +66,22 @@ func (r FamilyRequest) Resolve(ranges []netip.Prefix) ([]Family, error) {
 				f, ranges, has[0])
 		}
 	}
+
 	if r.Policy == RequireDualStack && len(has) < 2 {
 		return nil, fmt.Errorf("ipFamilyPolicy RequireDualStack: the cluster has only %s service addresses (%s); "+
 			"use PreferDualStack, or add a CIDR of the other family to cluster.serviceCIDRs",
 			has[0], ranges[0])
 	}
+
 	families := slices.Clone(r.Families)
 	if len(families) == 0 {
 		families = has[:1:1]
 	}
+
 	if r.Policy != PreferDualStack && r.Policy != RequireDualStack {
 		return families, nil
 	}
+
 	for _, f := range has {
 		if !slices.Contains(families, f) {
 			families = append(families, f)

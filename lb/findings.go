@@ -20,27 +20,34 @@ func NoHealthyBackend(view ServiceView, targets iter.Seq[Target]) string {
 	if local == nil || !local.Global || len(local.Ports) == 0 {
 		return ""
 	}
+
 	for t := range targets {
 		if !t.Terminating && !t.Quarantined {
 			return ""
 		}
 	}
+
 	if withheld := view.Withheld(); len(withheld) > 0 {
 		return withheld[0].String()
 	}
 	if s := view.Boundary.Selector; s != "" {
-		return fmt.Sprintf("no cluster within %s: %s has a healthy backend", AnnotationOnlyClusters, validate.Quote(string(s)))
+		return fmt.Sprintf("no cluster within %s: %s has a healthy backend",
+			AnnotationOnlyClusters, validate.Quote(string(s)))
 	}
+
 	var clusters []string
 	for _, s := range byID(view.participants()) {
 		if s.Cluster == view.Self || s.Shared {
 			clusters = append(clusters, s.Cluster)
 		}
 	}
+
 	if len(clusters) == 1 {
-		return fmt.Sprintf("cluster %s has no healthy backend, and no other cluster shares any", clusters[0])
+		return fmt.Sprintf("cluster %s has no healthy backend, and no other cluster shares any",
+			clusters[0])
 	}
-	return fmt.Sprintf("none of the clusters %s has a healthy backend", strings.Join(clusters, ", "))
+	return fmt.Sprintf("none of the clusters %s has a healthy backend",
+		strings.Join(clusters, ", "))
 }
 
 // Conflicts returns a message for each disagreement between clusters that
@@ -54,11 +61,13 @@ func Conflicts(view ServiceView, refused []Refusal) []string {
 	if local == nil || !local.Global {
 		return nil
 	}
+
 	declared := byID(view.participants())
 	var conflicts []string
 	if differ := PortsDiffer(view.Declared); differ != "" {
 		conflicts = append(conflicts, differ)
 	}
+
 	type declaration struct {
 		cluster string
 		port    ServicePort
@@ -81,9 +90,11 @@ func Conflicts(view ServiceView, refused []Refusal) []string {
 			}
 		}
 	}
+
 	for _, r := range refused {
 		if slices.ContainsFunc(declared, func(s *Service) bool { return slices.Contains(s.ClusterIPs, r.Address) }) {
-			conflicts = append(conflicts, fmt.Sprintf("port %s has no frontend: %s", r.ServicePort.Port, r.Reason))
+			conflicts = append(conflicts, fmt.Sprintf("port %s has no frontend: %s",
+				r.ServicePort.Port, r.Reason))
 		}
 	}
 	return conflicts

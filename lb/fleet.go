@@ -43,6 +43,7 @@ func (f Fleet) withTiers(self string, o L7Options) L7Options {
 	if len(o.Prefer) == 0 {
 		return o
 	}
+
 	left := slices.Sorted(maps.Keys(f))
 	for _, key := range o.Prefer {
 		var tier, rest []string

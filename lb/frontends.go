@@ -129,7 +129,8 @@ func (c *claims) wantsL7(p ServicePort) bool {
 // isDraining reports whether a port has left L7, but may have connections through
 // the proxy. A restricted port has no L4 for the new ones.
 func (c *claims) isDraining(p ServicePort) bool {
-	return p.Protocol == l4.TCP && slices.Contains(c.view.Proxied, p.Port) && !c.wantsL7(p) && !c.view.Restricts(p.key())
+	wasProxied := p.Protocol == l4.TCP && slices.Contains(c.view.Proxied, p.Port)
+	return wasProxied && !c.wantsL7(p) && !c.view.Restricts(p.key())
 }
 
 // publish adds the local declaration's external frontends: node ports at this
@@ -173,14 +174,17 @@ func (c *claims) publish(own *Service) {
 	}
 	for _, p := range own.Ports {
 		// External clients' open connections to the proxy need their frontend.
-		if !c.view.publishes(own, p) && !(c.view.GlobalExternal && !own.Headless && c.isDraining(p)) {
+		keptForDrain := c.view.GlobalExternal && !own.Headless && c.isDraining(p)
+		if !c.view.publishes(own, p) && !keptForDrain {
 			continue
 		}
+
 		for _, ip := range c.view.NodeAddresses {
 			if p.hasNodePortAt(ip) && slices.Contains(families, FamilyOf(ip)) {
 				add(ip, p.NodePort, p, "", "")
 			}
 		}
+
 		for _, ip := range own.ExternalIPs {
 			sources := Sources("")
 			reason := ""

@@ -41,6 +41,7 @@ func (v ServiceView) hinted(h *Hints) (is Hinted) {
 	if h == nil {
 		return 0
 	}
+
 	add := func(field Hinted, so bool) {
 		if so {
 			is |= field

@@ -18,7 +18,8 @@ const hostSliceIndex = 999
 // is separate, because each host has its own port numbers and may lack some ports.
 func hostSlice(node string, svc Service, endpoints []EndpointView) (Slice, bool) {
 	s := Slice{
-		Cluster: svc.Cluster, ClusterID: svc.ClusterID, Service: svc.Name, Slice: sliceName(node, hostSliceIndex), Node: node,
+		Cluster: svc.Cluster, ClusterID: svc.ClusterID, Service: svc.Name,
+		Slice: sliceName(node, hostSliceIndex), Node: node,
 	}
 
 	// Of a multi-cluster service, it serves only the ports that its cluster exports.
@@ -36,6 +37,7 @@ func hostSlice(node string, svc Service, endpoints []EndpointView) (Slice, bool)
 	if i < 0 {
 		return s, false
 	}
+
 	var served []ServicePort
 	for _, declared := range svc.Ports {
 		port := ExportPort{Name: declared.Name, Protocol: declared.Protocol, Port: declared.Port}

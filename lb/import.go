@@ -31,6 +31,7 @@ type ExportConflict struct {
 // MergeExports merges the exports of one service, keyed by cluster name, as
 // KEP-1645 specifies. exports must not be empty.
 func MergeExports(exports map[string]Export) Import {
+	// The oldest export wins conflicts. Names break ties, so that all clusters agree.
 	clusters := slices.SortedFunc(maps.Keys(exports), func(a, b string) int {
 		return cmp.Or(cmp.Compare(exports[a].Since, exports[b].Since), cmp.Compare(a, b))
 	})
@@ -43,9 +44,12 @@ func MergeExports(exports map[string]Export) Import {
 		ports = append(ports, merged.addPorts(cluster, exports[cluster].Ports, exports[first].Ports)...)
 		only = only.And(OnlyClusters(exports[cluster].Annotations))
 	}
-	if _, rejected := ValidAnnotations(balancingAnnotations(merged.Annotations)); slices.ContainsFunc(rejected, Rejection.Closes) {
+
+	_, rejected := ValidAnnotations(balancingAnnotations(merged.Annotations))
+	if slices.ContainsFunc(rejected, Rejection.Closes) {
 		only = NoClusters
 	}
+
 	merged.Annotations = WithOnlyClusters(merged.Annotations, only)
 	conflict := func(reason string, sentences ...string) {
 		if len(sentences) > 0 {
@@ -78,6 +82,8 @@ func (i *Import) addPorts(cluster string, ports, first []ExportPort) (conflicts 
 				fmt.Sprintf("appProtocol %q of port %s in cluster %s is ignored because an older export has %q",
 					p.AppProtocol, p, cluster, i.Ports[at].AppProtocol))
 		case at >= 0 && i.Ports[at].serves(p):
+
+		// An older export has the same port.
 		case at >= 0:
 			conflicts = append(conflicts,
 				fmt.Sprintf("port %s of cluster %s is not served because an older export has %s",
@@ -93,9 +99,11 @@ func (i *Import) addPorts(cluster string, ports, first []ExportPort) (conflicts 
 			}
 		}
 	}
+
 	for _, p := range first {
 		if !slices.ContainsFunc(ports, p.clashes) {
-			conflicts = append(conflicts, fmt.Sprintf("port %s is not served by cluster %s", p, cluster))
+			conflicts = append(conflicts, fmt.Sprintf("port %s is not served by cluster %s",
+				p, cluster))
 		}
 	}
 	return conflicts
@@ -155,10 +163,12 @@ func ExportedBackends(derived *Service, backends []Backend) (serving []Backend) 
 	if !exports {
 		return nil
 	}
+
 	for _, b := range backends {
 		if b.Cluster != derived.Cluster {
 			continue
 		}
+
 		listens := b.Ports
 		b.Ports = nil
 		for _, l := range listens {
@@ -171,6 +181,7 @@ func ExportedBackends(derived *Service, backends []Backend) (serving []Backend) 
 				b.Ports = append(b.Ports, l)
 			}
 		}
+
 		if len(b.Ports) > 0 || derived.Headless { // a headless service needs no ports
 			serving = append(serving, b)
 		}

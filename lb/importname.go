@@ -38,12 +38,14 @@ func ParseDNSName(text string) (name Name, host, domain string, ok bool) {
 	if !ok || i < 0 {
 		return Name{}, "", "", false
 	}
+
 	name = Name{short[i+1:], short[:i]}
 	i = strings.LastIndexByte(name.Name, '.')
 	if i >= 0 {
 		host = name.Name[:i]
 		name.Name = name.Name[i+1:]
 	}
+
 	domain = strings.TrimSuffix(domain, ".")
 	if domain == ClustersetDomain {
 		name.Name += ImportSuffix

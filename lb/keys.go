@@ -36,7 +36,8 @@ func splitKey(key, kind string, n int) ([]string, error) {
 	rest, found := strings.CutPrefix(key, keyPrefix+kind+"/")
 	parts := strings.Split(rest, "/")
 	if !found || len(parts) != n {
-		return nil, fmt.Errorf("key %s is not a valid entry key under %s%s/", validate.Quote(key), keyPrefix, kind)
+		return nil, fmt.Errorf("key %s is not a valid entry key under %s%s/",
+			validate.Quote(key), keyPrefix, kind)
 	}
 	return parts, nil
 }

@@ -19,7 +19,9 @@ func (s *Service) l7External() bool {
 // l7Target returns the L7 frontend that takes the connections to a port's external
 // frontend at ip, or the zero value.
 func (c *claims) l7Target(own *Service, p ServicePort, ip netip.Addr) netip.AddrPort {
-	i := slices.IndexFunc(own.ClusterIPs, func(a netip.Addr) bool { return FamilyOf(a) == FamilyOf(ip) })
+	i := slices.IndexFunc(own.ClusterIPs, func(a netip.Addr) bool {
+		return FamilyOf(a) == FamilyOf(ip)
+	})
 	if i < 0 || (!own.l7External() && !c.view.routesEverywhere(p)) || !c.isL7(p) {
 		return netip.AddrPort{}
 	}

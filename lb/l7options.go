@@ -161,9 +161,11 @@ func parseL7(annotations map[string]string, affinity Affinity) (L7Options, error
 			}
 		}
 	}
+
 	if algorithm, ok := annotations[AnnotationL7Algorithm]; ok && o.Algorithm != Hashed {
 		o.Algorithm = L7Algorithm(algorithm)
 	}
+
 	o.StrictFailover = annotations[AnnotationFailoverStrict] == "true"
 	if err := checkConflicts(annotations, o); err != nil {
 		return L7Options{}, err
@@ -218,13 +220,16 @@ func withHealthDefaults(annotations map[string]string, o L7Options) (L7Options, 
 		}
 		return o, nil
 	}
+
 	if o.Health.Interval == 0 {
 		o.Health.Interval = max(defaultHealthInterval, o.Health.Timeout)
 	}
+
 	o.Health.FixedTimeout = o.Health.Timeout == o.Health.defaultTimeout()
 	if o.Health.Timeout == 0 {
 		o.Health.Timeout = o.Health.defaultTimeout()
 	}
+
 	if o.Health.Timeout > o.Health.Interval {
 		return L7Options{}, fmt.Errorf(
 			"annotation %s: %s is longer than %s: %s; a check must end before the next one begins",

@@ -21,15 +21,18 @@ type ManualSlice struct {
 // Of returns m as an unversioned, cluster-owned slice of s.
 func (m ManualSlice) Of(s *Service) Slice {
 	return Slice{
-		Cluster: s.Cluster, ClusterID: s.ClusterID, Service: s.Name, Slice: ClusterSliceName(m.Name),
+		Cluster: s.Cluster, ClusterID: s.ClusterID, Service: s.Name,
+		Slice: ClusterSliceName(m.Name),
 		Ports: m.Ports, Backends: m.Backends,
 	}
 }
 
 func checkManualSlices(s Service) error {
 	if len(s.Slices) > maxManualSlices {
-		return fmt.Errorf("%d EndpointSlices, at most %d are allowed", len(s.Slices), maxManualSlices)
+		return fmt.Errorf("%d EndpointSlices, at most %d are allowed",
+			len(s.Slices), maxManualSlices)
 	}
+
 	for i, m := range s.Slices {
 		slice := m.Of(&s)
 		slice.Incarnation = 1
@@ -49,7 +52,9 @@ const firstForwarded = 9000
 
 // ForwardedSlice returns the slice in which a node publishes its forwarders for
 // s.Slices[i]. Its version is as in [SlicesFor].
-func ForwardedSlice(node string, s *Service, i int, forwarders []SliceBackend, previous []Slice) Slice {
+func ForwardedSlice(
+	node string, s *Service, i int, forwarders []SliceBackend, previous []Slice,
+) Slice {
 	slice := s.Slices[i].Of(s)
 	slice.Node, slice.Slice, slice.Backends = node, sliceName(node, firstForwarded+i), forwarders
 	return keepVersion(slice, previous)

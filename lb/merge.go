@@ -167,6 +167,7 @@ func Targets(view ServiceView, at ...Backend) []Target {
 	if (owner.Cluster != view.Self && !owner.Shared) || !view.Boundary.Admits(owner.Cluster) {
 		return nil
 	}
+
 	var targets []Target
 	for _, b := range at {
 		own := view.targets(owner, b)
@@ -174,7 +175,9 @@ func Targets(view ServiceView, at ...Backend) []Target {
 			targets = own[:0] // Most addresses have one row, so filter in place.
 		}
 		for _, target := range own {
-			i := slices.IndexFunc(targets, func(t Target) bool { return t.TargetKey == target.TargetKey })
+			i := slices.IndexFunc(targets, func(t Target) bool {
+				return t.TargetKey == target.TargetKey
+			})
 			switch {
 			case i < 0:
 				targets = append(targets, target)
@@ -190,14 +193,18 @@ func Targets(view ServiceView, at ...Backend) []Target {
 func (v ServiceView) targets(owner *Service, b Backend) []Target {
 	targets := make([]Target, 0, len(b.Ports))
 	for _, listen := range b.Ports {
+		// A backend's port number may differ from the Service's, so the name links the
+		// two.
 		i := slices.IndexFunc(owner.Ports, func(p ServicePort) bool {
 			return p.Name == listen.Name && p.Protocol == listen.Protocol
 		})
 		if i < 0 || !v.mayUse(owner, owner.Ports[i]) {
 			continue
 		}
+
 		target := Target{
-			Port: portKey(owner.Name, owner.Ports[i], b.Address), Address: b.Address, Number: listen.Port,
+			Port: portKey(owner.Name, owner.Ports[i], b.Address), Address: b.Address,
+			Number:      listen.Port,
 			Cluster:     b.Cluster,
 			ClusterID:   b.ClusterID,
 			Node:        b.Node,

@@ -39,7 +39,9 @@ func (s *Service) Mirrored(b Backend) (Backend, bool) {
 		return b, true
 	}
 	b.Ports = slices.DeleteFunc(slices.Clone(b.Ports), func(listen BackendPort) bool {
-		return !slices.ContainsFunc(s.Ports, func(p ServicePort) bool { return p.Name == listen.Name && p.Controls == "" })
+		return !slices.ContainsFunc(s.Ports, func(p ServicePort) bool {
+			return p.Name == listen.Name && p.Controls == ""
+		})
 	})
 	return b, len(b.Ports) > 0
 }

@@ -40,23 +40,28 @@ func SelectMirrored(view ServiceView, backends []MirrorBackend) (selected []bool
 		for _, i := range members {
 			best = min(best, backends[i].fallback())
 		}
+
 		var candidates []Candidate
 		for _, i := range members {
 			b := &backends[i]
 			t := &Target{
-				Cluster: b.Cluster, Local: b.Cluster == view.Self, Terminating: b.Terminating, Drained: b.ClusterDrained,
+				Cluster: b.Cluster, Local: b.Cluster == view.Self, Terminating: b.Terminating,
+				Drained: b.ClusterDrained,
 			}
 			CandidateOf(&candidates, t).Count(t, b.fallback() == best, 1)
 		}
+
 		used := Decide(preference, WithReadiness(candidates, readiness(view, PortKey{}))).Used()
 		if len(used) > 1 && (used[0].Weight > 0 || used[0].Rank != used[len(used)-1].Rank) {
 			limit = "EndpointSlices have no weights, so the ready endpoints of all clusters get equal shares"
 		}
+
 		for _, i := range members {
 			selected[i] = selected[i] || (backends[i].fallback() == best &&
 				slices.ContainsFunc(used, func(c ClusterShare) bool { return c.Cluster == backends[i].Cluster }))
 		}
 	}
+
 	for i, b := range backends {
 		if b.Cluster == view.Self && !selected[i] && !b.Down && !b.Terminating && len(b.Ports) > 0 {
 			limit = "local pods that are drained or not preferred stay ready in Kubernetes' own EndpointSlices"
@@ -86,6 +91,7 @@ func mirroredPorts(local *Service, backends []MirrorBackend) map[PortKey][]int {
 			}
 		}
 	}
+
 	if len(served) == 0 {
 		return others
 	}

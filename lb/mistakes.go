@@ -46,8 +46,11 @@ func Mistakes(self string, declared []Service, surroundings func() Surroundings)
 	annotations, _ := v.routedAnnotations(own)
 	c := mistakeCheck{own: own, annotations: annotations}
 	if _, derived := own.DerivedOf(); !derived {
-		c.peers = slices.DeleteFunc(byID(v.participants()), func(s *Service) bool { return s == own })
+		c.peers = slices.DeleteFunc(byID(v.participants()), func(s *Service) bool {
+			return s == own
+		})
 	}
+
 	c.compareOrders()
 	c.compareBoundaries()
 	if !slices.ContainsFunc(slices.Collect(maps.Keys(annotations)), isBalancingSetting) {
@@ -110,6 +113,7 @@ func (c *mistakeCheck) checkNames() {
 	for _, w := range c.options.Weights {
 		named[AnnotationClusters] = append(named[AnnotationClusters], w.Cluster)
 	}
+
 	for _, t := range c.boundary() {
 		if t.key == clusterlabels.LabelCluster {
 			named[AnnotationOnlyClusters] = append(named[AnnotationOnlyClusters], t.values...)

@@ -24,6 +24,7 @@ func ByRTT(previous, clusters []string, rtt func(cluster string) time.Duration) 
 			order = append(order, c)
 		}
 	}
+
 	// An insertion sort, because "clearly nearer" is not a strict weak order.
 	for i := range order {
 		for k := i; k > 0; k-- {

@@ -42,6 +42,7 @@ func Parts(addresses []netip.Addr, was func(netip.Addr) (part int, ok bool)) []i
 		held[part]++
 		parts[i] = part
 	}
+
 	slices.SortFunc(fresh, func(i, j int) int { return addresses[i].Compare(addresses[j]) })
 	for _, i := range fresh {
 		parts[i] = Place(&held)

@@ -13,7 +13,9 @@ func (v ServiceView) hasPeerPorts(s *Service) bool {
 	if !v.PeerPorts || s.Cluster != v.Self || s.Headless {
 		return false
 	}
-	return slices.ContainsFunc(s.Ports, func(p ServicePort) bool { return len(v.peerPorts(s, p)) > 0 })
+	return slices.ContainsFunc(s.Ports, func(p ServicePort) bool {
+		return len(v.peerPorts(s, p)) > 0
+	})
 }
 
 // peerPorts returns where those pods reach a port.
@@ -27,7 +29,9 @@ func (v ServiceView) peerPorts(s *Service, p ServicePort) (all []netip.AddrPort)
 		all = append(all, netip.AddrPortFrom(ip, p.Port))
 	}
 
-	return slices.DeleteFunc(all, func(at netip.AddrPort) bool { return !slices.Contains(s.families(), FamilyOf(at.Addr())) })
+	return slices.DeleteFunc(all, func(at netip.AddrPort) bool {
+		return !slices.Contains(s.families(), FamilyOf(at.Addr()))
+	})
 }
 
 // publishToPeers adds those frontends where publish has added no external one. A port that is left
@@ -39,8 +43,12 @@ func (c *claims) publishToPeers(own *Service) {
 		}
 
 		for _, at := range c.view.peerPorts(own, p) {
-			key := FrontendKey{Address: at.Addr(), Port: at.Port(), Protocol: p.Protocol, Outside: true}
-			i := slices.IndexFunc(c.list, func(other claim) bool { return other.FrontendKey == key })
+			key := FrontendKey{
+				Address: at.Addr(), Port: at.Port(), Protocol: p.Protocol, Outside: true,
+			}
+			i := slices.IndexFunc(c.list, func(other claim) bool {
+				return other.FrontendKey == key
+			})
 			if i < 0 {
 				i = len(c.list)
 				c.list = append(c.list, claim{Frontend: c.peerFrontend(own, p, key)})

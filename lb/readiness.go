@@ -66,7 +66,9 @@ func WithReadiness(candidates []Candidate, all []Readiness) []Candidate {
 	candidates = slices.Clone(candidates)
 	for _, r := range all {
 		// A cluster without a total is drained.
-		i := slices.IndexFunc(candidates, func(c Candidate) bool { return c.Cluster == r.Cluster && c.Total > 0 })
+		i := slices.IndexFunc(candidates, func(c Candidate) bool {
+			return c.Cluster == r.Cluster && c.Total > 0
+		})
 		if i >= 0 {
 			candidates[i].Total += r.Unready
 			candidates[i].Withheld = r.Withheld

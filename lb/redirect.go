@@ -44,11 +44,14 @@ func RedirectPolicy(row Name) (policy Name, ok bool) {
 
 // Resolve returns the redirect's frontends and targets, without their cluster.
 // service is the local declaration of r.Service, or nil.
-func (r *LocalRedirect) Resolve(service *Service) (frontends []Frontend, targets []Target, err error) {
+func (r *LocalRedirect) Resolve(
+	service *Service,
+) (frontends []Frontend, targets []Target, err error) {
 	addresses, ports, err := r.matched(service)
 	if err != nil {
 		return nil, nil, err
 	}
+
 	for _, p := range ports {
 		number, unserved := r.backendPort(p)
 		err = unserved
@@ -58,8 +61,12 @@ func (r *LocalRedirect) Resolve(service *Service) (frontends []Frontend, targets
 		if unserved != nil {
 			continue // A port such as kube-dns's for metrics stays with the Service.
 		}
+
 		for _, ip := range addresses {
-			key := PortKey{Service: r.RowName(), Port: fmt.Sprint(p.Port), Protocol: p.Protocol, Family: FamilyOf(ip)}
+			key := PortKey{
+				Service: r.RowName(), Port: fmt.Sprint(p.Port), Protocol: p.Protocol,
+				Family: FamilyOf(ip),
+			}
 			frontends = append(frontends, Frontend{
 				Address: ip, Port: p.Port, Protocol: p.Protocol, Redirect: true,
 				ServicePort: key, Affinity: AffinityNone, ExemptsBackends: r.ExemptsBackends,
@@ -73,6 +80,7 @@ func (r *LocalRedirect) Resolve(service *Service) (frontends []Frontend, targets
 			}
 		}
 	}
+
 	if len(frontends) == 0 {
 		return nil, nil, err
 	}
@@ -80,7 +88,9 @@ func (r *LocalRedirect) Resolve(service *Service) (frontends []Frontend, targets
 }
 
 // matched returns the addresses and ports to redirect.
-func (r *LocalRedirect) matched(service *Service) (addresses []netip.Addr, ports []BackendPort, err error) {
+func (r *LocalRedirect) matched(
+	service *Service,
+) (addresses []netip.Addr, ports []BackendPort, err error) {
 	switch {
 	case r.Invalid != "":
 		return nil, nil, errors.New(r.Invalid)
@@ -94,11 +104,14 @@ func (r *LocalRedirect) matched(service *Service) (addresses []netip.Addr, ports
 	for _, p := range service.Ports {
 		ports = append(ports, BackendPort{Name: p.Name, Protocol: p.Protocol, Port: p.Port})
 	}
+
 	for _, p := range r.Ports {
 		if !slices.ContainsFunc(ports, func(has BackendPort) bool { return has.Port == p.Port && has.Protocol == p.Protocol }) {
-			return nil, nil, fmt.Errorf("its Service %s has no port %d/%s", r.Service, p.Port, p.Protocol)
+			return nil, nil, fmt.Errorf("its Service %s has no port %d/%s",
+				r.Service, p.Port, p.Protocol)
 		}
 	}
+
 	if len(r.Ports) > 0 {
 		ports = r.Ports
 	}

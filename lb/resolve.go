@@ -43,11 +43,13 @@ func Resolve(view ServiceView, guard Guard) Resolution {
 	if unused := view.l7ExternalProblem(); unused != nil {
 		r.Problems = append(r.Problems, *unused)
 	}
+
 	r.ByCluster = l4.byCluster
 	r.Nearest = l4.split != nil && l4.split.Nearest
 	if l4.counted || view.zonal() {
 		r.Counted = new(l4.preference)
 	}
+
 	r.Frontends, r.Refused = resolveClaims(claims, true)
 	if len(view.Uses) > 0 {
 		var invalid *Problem
@@ -57,6 +59,7 @@ func Resolve(view ServiceView, guard Guard) Resolution {
 		}
 		r.Routed = view.routedPorts(options)
 	}
+
 	if !on && len(view.Uses) == 0 && len(view.Proxied) > 0 {
 		options, _ = view.routedOptions() // Open connections need valid ones.
 	}
@@ -64,9 +67,11 @@ func Resolve(view ServiceView, guard Guard) Resolution {
 		unguarded, _ := resolveClaims(claims, false)
 		r.Routes = view.routes(unguarded, view.withSessionAffinity(options))
 	}
+
 	for i := range r.Routes {
 		addReadiness(view, &r.Routes[i])
 	}
+
 	for i := range r.Routed {
 		addReadiness(view, &r.Routed[i].Route)
 	}

@@ -64,7 +64,9 @@ func (v ServiceView) whyClosed(p ServicePort) string {
 // on the nodes that it selects, before netfilter could reject them.
 func (c *claims) closeUnexposed(own *Service) {
 	for _, key := range own.Unexposed {
-		i := slices.IndexFunc(own.Ports, func(p ServicePort) bool { return p.Port == key.Port && p.Protocol == key.Protocol })
+		i := slices.IndexFunc(own.Ports, func(p ServicePort) bool {
+			return p.Port == key.Port && p.Protocol == key.Protocol
+		})
 		isServed := slices.Contains(own.ExternalIPs, key.Address)
 		if !c.view.GlobalOnly || !key.Address.IsValid() || isServed || i < 0 || !c.view.Restricts(own.Ports[i].key()) {
 			continue

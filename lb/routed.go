@@ -61,7 +61,8 @@ func (v ServiceView) routedPorts(options L7Options) (ports []RoutedPort) {
 				key := PortKey{Service: s.Name, Port: p.key(), Protocol: l4.TCP, Family: family}
 				if !slices.ContainsFunc(ports, func(r RoutedPort) bool { return r.Port == key }) {
 					ports = append(ports, RoutedPort{Route{
-						Port: key, Number: p.Port, App: v.app(key), Options: options, Restricted: v.Restricts(p.key()),
+						Port: key, Number: p.Port, App: v.app(key), Options: options,
+						Restricted:    v.Restricts(p.key()),
 						Authenticated: v.Uses[p.key()]&Authenticated != 0,
 					}, use})
 				}
@@ -83,7 +84,8 @@ func (v ServiceView) routedOptions() (L7Options, *Problem) {
 	parsed, err := parseValid(annotations)
 	options := v.Labels.withTiers(v.Self, parsed.Route)
 	if err != nil {
-		return options, &Problem{s.Cluster, "routes", fmt.Sprintf("routes ignore one of %s: %v", source, err)}
+		return options, &Problem{s.Cluster, "routes", fmt.Sprintf("routes ignore one of %s: %v",
+			source, err)}
 	}
 	return options, nil
 }
@@ -105,7 +107,9 @@ func parseValid(annotations map[string]string) (parsed Options, err error) {
 // routedAnnotations returns the annotations that configure load balancing, and describes
 // their source. A multi-cluster service has those of its ServiceImport, which
 // are the oldest ServiceExport's exportedAnnotations.
-func (v ServiceView) routedAnnotations(governing *Service) (annotations map[string]string, source string) {
+func (v ServiceView) routedAnnotations(
+	governing *Service,
+) (annotations map[string]string, source string) {
 	name, derived := governing.DerivedOf()
 	if !derived {
 		return governing.Annotations, "the annotations in cluster " + governing.Cluster

@@ -53,11 +53,13 @@ func (v ServiceView) l7() (options L7Options, on bool, problem *Problem) {
 	if !v.serves(s) || !v.asksForL7(s) {
 		return L7Options{}, false, nil
 	}
+
 	parsed, err := ParseAnnotations(s.Annotations)
 	if err != nil {
 		return L7Options{}, false, &Problem{
 			s.Cluster, "L7",
-			fmt.Sprintf("it is balanced at L4 because its declaration in cluster %s is invalid: %v", s.Cluster, err),
+			fmt.Sprintf("it is balanced at L4 because its declaration in cluster %s is invalid: %v",
+				s.Cluster, err),
 		}
 	}
 	return v.Labels.withTiers(v.Self, parsed.Route), parsed.L7, nil
@@ -74,11 +76,15 @@ func (v ServiceView) routes(frontends []Frontend, options L7Options) []Route {
 		}
 		done[f.ServicePort] = true
 		routes = append(routes, Route{
-			Port: f.ServicePort, Number: f.Port, App: v.app(f.ServicePort), Options: options, Restricted: f.Restricted,
+			Port: f.ServicePort, Number: f.Port, App: v.app(f.ServicePort), Options: options,
+			Restricted:    f.Restricted,
 			Authenticated: v.Uses[f.ServicePort.Port]&Authenticated != 0, Draining: f.Draining,
 		})
 	}
-	slices.SortFunc(routes, func(a, b Route) int { return cmp.Compare(a.Port.String(), b.Port.String()) })
+
+	slices.SortFunc(routes, func(a, b Route) int {
+		return cmp.Compare(a.Port.String(), b.Port.String())
+	})
 	return routes
 }
 

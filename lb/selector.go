@@ -38,6 +38,7 @@ func (s ClusterSelector) parse() (terms []selectorTerm, err error) {
 	if len(s) > MaxClusterSelector {
 		return nil, fmt.Errorf("the selector is longer than %d bytes", MaxClusterSelector)
 	}
+
 	for rest, more := string(s), s != ""; more; {
 		var t selectorTerm
 		m := termSyntax().FindStringSubmatch(rest)
@@ -82,6 +83,7 @@ func (s ClusterSelector) And(other ClusterSelector) ClusterSelector {
 			all = append(all, t.text)
 		}
 	}
+
 	slices.Sort(all)
 	return ClusterSelector(strings.Join(slices.Compact(all), ","))
 }

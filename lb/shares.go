@@ -40,9 +40,11 @@ func WeightedTargets(port PortKey, shares []Share) []Target {
 		}
 		eligible = append(eligible, parts...)
 	}
+
 	if !slices.ContainsFunc(eligible, func(ts []Target) bool { return len(ts) > 0 }) {
 		return nil
 	}
+
 	byKey := map[TargetKey]Target{}
 	for i, slots := range shareSlots(weights, eligible) {
 		targets := eligible[i]
@@ -60,6 +62,7 @@ func WeightedTargets(port PortKey, shares []Share) []Target {
 			byKey[t.TargetKey] = t
 		}
 	}
+
 	for _, s := range shares {
 		for _, t := range s.Targets {
 			t.Port = port
@@ -68,6 +71,7 @@ func WeightedTargets(port PortKey, shares []Share) []Target {
 			}
 		}
 	}
+
 	return slices.SortedFunc(maps.Values(byKey), func(a, b Target) int {
 		return cmp.Or(a.Address.Compare(b.Address), cmp.Compare(a.Number, b.Number))
 	})
@@ -87,10 +91,12 @@ func shareSlots(weights []float64, eligible [][]Target) []int {
 	if len(weights) == 1 {
 		return []int{len(eligible[0])}
 	}
+
 	var sum float64
 	for _, w := range weights {
 		sum += w
 	}
+
 	slots := make([]int, len(weights))
 	for total := minShareSlots; ; total *= 2 {
 		even := true
@@ -111,6 +117,7 @@ func (s Share) divide() (parts [][]Target, fractions []float64) {
 	if failsOpen {
 		s.Split = nil // The datapath applies it to active backends only.
 	}
+
 	var unweighted []Target
 	for _, c := range Decide(s.Split.Preference(s.Affinity), candidates).Used() {
 		part := slices.DeleteFunc(slices.Clone(s.Targets), func(t Target) bool {
@@ -123,6 +130,7 @@ func (s Share) divide() (parts [][]Target, fractions []float64) {
 			unweighted = append(unweighted, part...)
 		}
 	}
+
 	if len(parts) == 0 {
 		return [][]Target{unweighted}, []float64{1}
 	}

@@ -59,6 +59,7 @@ func SlicesFor(node string, svc Service, endpoints []EndpointView, previous []Sl
 			}
 		}
 	}
+
 	placed := place(node, wanted, previous)
 	result := make([]Slice, 0, len(placed))
 	for index, backends := range placed {
@@ -74,9 +75,12 @@ func SlicesFor(node string, svc Service, endpoints []EndpointView, previous []Sl
 			Ports:     backendPorts(svc.Ports),
 			Backends:  backends,
 		}
-		slices.SortFunc(s.Backends, func(a, b SliceBackend) int { return a.Address.Compare(b.Address) })
+		slices.SortFunc(s.Backends, func(a, b SliceBackend) int {
+			return a.Address.Compare(b.Address)
+		})
 		result = append(result, keepVersion(s, previous))
 	}
+
 	if s, ok := hostSlice(node, svc, endpoints); ok {
 		result = append(result, keepVersion(s, previous))
 	}
@@ -93,6 +97,7 @@ func place(node string, wanted map[netip.Addr]SliceBackend, previous []Slice) []
 			}
 		}
 	}
+
 	addresses := slices.Collect(maps.Keys(wanted))
 	var placed [][]SliceBackend
 	for i, index := range Parts(addresses, func(a netip.Addr) (int, bool) { index, ok := was[a]; return index, ok }) {

@@ -108,11 +108,15 @@ type l4Options struct {
 // l4 returns how the service's connections are balanced. The settings have the
 // same source as at L7. An invalid one is left out.
 func (v ServiceView) l4() (l4Options, *Problem) {
-	o := l4Options{affinity: v.affinity(), preference: Preference{Affinity: v.affinity()}, maglev: v.Maglev}
+	o := l4Options{
+		affinity: v.affinity(), preference: Preference{Affinity: v.affinity()},
+		maglev: v.Maglev,
+	}
 	s := v.governing()
 	if s == nil {
 		return o, nil
 	}
+
 	annotations, source := v.routedAnnotations(s)
 	// Other annotations, which a newer release may have written, must not disable these.
 	relevant := map[string]string{}
@@ -124,9 +128,11 @@ func (v ServiceView) l4() (l4Options, *Problem) {
 			relevant[key] = value
 		}
 	}
+
 	if len(relevant) == 0 {
 		return o, nil
 	}
+
 	var problem *Problem
 	parsed, err := parseValid(relevant)
 	if err != nil {
@@ -138,6 +144,7 @@ func (v ServiceView) l4() (l4Options, *Problem) {
 	if algorithm := relevant[AnnotationAlgorithm]; algorithm == AlgorithmMaglev || algorithm == AlgorithmRandom {
 		o.maglev = algorithm == AlgorithmMaglev
 	}
+
 	o.prefer(v, new(v.Labels.withTiers(v.Self, parsed.Route)))
 	if o.split != nil && len(parsed.Route.Failover) > 0 {
 		o.split.Strict = annotations[AnnotationFailoverStrict] == "true" && !o.counted
@@ -200,12 +207,15 @@ func fixedSplit(v ServiceView, p Preference) *Split {
 			split.Clusters = append(split.Clusters, SplitCluster{c.Cluster, clusterID(v, c.Cluster), uint32(c.Weight)})
 		}
 	}
+
 	if len(split.Clusters) == 0 {
 		return nil
 	}
 
 	// Users must see a mistyped name.
-	weighted := slices.DeleteFunc(slices.Clone(p.Weights), func(w ClusterWeight) bool { return w.Weight == 0 })
+	weighted := slices.DeleteFunc(slices.Clone(p.Weights), func(w ClusterWeight) bool {
+		return w.Weight == 0
+	})
 	if len(split.Clusters) < len(weighted)+len(p.Failover) {
 		split.Setting = p.String()
 	}
@@ -223,12 +233,14 @@ func (v ServiceView) splitOf(o *l4Options, port PortKey) *Split {
 	if !o.counted {
 		return o.split
 	}
+
 	port.Near = Anywhere
 	d := Decide(o.preference, v.Candidates(port))
 	used := d.Used()
 	if len(used) == 0 {
 		return o.split
 	}
+
 	split := &Split{
 		Kind: o.preference.splitKind(), Nearest: o.preference.Affinity == AffinityNearest,
 		Setting: o.preference.String(), Reason: d.Reason(), Code: d.Code(),
@@ -245,6 +257,7 @@ func (v ServiceView) splitOf(o *l4Options, port PortKey) *Split {
 			}
 		}
 	}
+
 	for _, c := range d.Ranked() {
 		switch {
 		case len(used) == 1 && c.Ready > 0 && c.Rank > used[0].Rank, len(used) == 1 && c.Share > 0:

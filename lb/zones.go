@@ -62,6 +62,7 @@ func narrow(level []*ClusterShare) {
 		}
 		narrowest = narrower(narrowest, c.Near)
 	}
+
 	for _, c := range level {
 		if c.Weight == 0 {
 			c.Near = narrowest
@@ -117,6 +118,7 @@ func proximity(v ServiceView, b *Backend) Near {
 	if v.Distribution == Anywhere {
 		return Anywhere
 	}
+
 	hinted := v.hinted(b.Hints)
 	onNode := hinted&hintsNode != 0
 	inZone := hinted&hintsZone != 0
@@ -124,6 +126,7 @@ func proximity(v ServiceView, b *Backend) Near {
 		onNode = v.Distribution == SameNode && b.Cluster == v.Self && b.Node == v.Node
 		inZone = v.InZone != nil && v.InZone(b.Cluster, b.Node)
 	}
+
 	switch {
 	case onNode:
 		return SameNode
@@ -144,6 +147,7 @@ func nearParts(v *ServiceView, t *Target) (parts []Near) {
 		}
 		return t.Hinted.near()
 	}
+
 	for _, part := range []Near{SameNode, SameZone} {
 		if part.Includes(t.Proximity) || (part == inUse && v.Subsets[t.Port][t.Cluster].Includes(t.Proximity)) {
 			parts = append(parts, part)

@@ -13,7 +13,9 @@ const minBatch = 16
 
 // applyUpdates applies consecutive written rows. If the batch fails, single updates
 // find out which rows are affected.
-func (r *Reconciler[T]) applyUpdates(ctx context.Context, rows []*table.Row[T], done []outcome[T]) []outcome[T] {
+func (r *Reconciler[T]) applyUpdates(
+	ctx context.Context, rows []*table.Row[T], done []outcome[T],
+) []outcome[T] {
 	objects := func(yield func(T) bool) {
 		for _, row := range rows {
 			if !yield(row.Object) {
@@ -21,6 +23,7 @@ func (r *Reconciler[T]) applyUpdates(ctx context.Context, rows []*table.Row[T], 
 			}
 		}
 	}
+
 	// Moves and earlier failures need bookkeeping for each row.
 	applied := len(rows) >= minBatch && r.Moved == nil && len(r.failed) == 0 && len(r.overflow.keys) == 0 &&
 		r.UpdateAll(objects) == nil

@@ -30,7 +30,9 @@ func (c Chain[T]) Delete(ctx context.Context, object T) error {
 	return nil
 }
 
-func (c Chain[T]) Prune(ctx context.Context, desired iter.Seq[T], synced func(identity.ClusterID) bool) error {
+func (c Chain[T]) Prune(
+	ctx context.Context, desired iter.Seq[T], synced func(identity.ClusterID) bool,
+) error {
 	for _, target := range slices.Backward(c) {
 		if err := target.Prune(ctx, desired, synced); err != nil {
 			return err

@@ -28,7 +28,9 @@ func (r *Reconciler[T]) Flush(ctx context.Context) error {
 }
 
 // flush is Run's side of Flush.
-func (r *Reconciler[T]) flush(ctx context.Context, changes statedb.ChangeIterator[*table.Row[T]]) error {
+func (r *Reconciler[T]) flush(
+	ctx context.Context, changes statedb.ChangeIterator[*table.Row[T]],
+) error {
 	r.applyChanges(ctx, changes)
 	select {
 	case <-r.prune:

@@ -46,11 +46,14 @@ func (r *Reconciler[T]) recordOverflow(key string, err error) bool {
 	if full, ok := errors.AsType[fullError](err); ok {
 		is = full.Full()
 	}
+
 	if is == was {
 		return is != ""
 	}
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	if was != "" {
 		delete(r.overflow.keys, key)
 		r.overflowing[was]--
@@ -59,16 +62,19 @@ func (r *Reconciler[T]) recordOverflow(key string, err error) bool {
 			r.log.Info("all entries fit again", "map", was)
 		}
 	}
+
 	if is == "" {
 		if len(r.overflow.keys) == 0 {
 			r.overflow = overflow{} // a Go map never shrinks
 		}
 		return false
 	}
+
 	if r.overflow.keys == nil {
 		r.overflow = overflow{map[string]string{}, time.Now().Add(overflowRetryInterval)}
 		r.overflowing = map[string]int{}
 	}
+
 	r.overflow.keys[key] = is
 	r.overflowing[is]++
 	if r.overflowing[is] == 1 {
@@ -83,6 +89,7 @@ func (r *Reconciler[T]) retryOverflow(ctx context.Context) (done []outcome[T]) {
 	if len(r.overflow.keys) == 0 || now.Before(r.overflow.due) {
 		return nil
 	}
+
 	r.overflow.due = now.Add(overflowRetryInterval)
 	read := r.db.ReadTxn()
 	failures := 0

@@ -107,7 +107,8 @@ func New[T any](
 ) *Reconciler[T] {
 	return &Reconciler[T]{
 		name: name, table: rows, db: tables.DB, target: target, synced: synced,
-		prune: make(chan struct{}, 1), log: log.With("target", name), failed: map[string]*failure[T]{},
+		prune: make(chan struct{}, 1), log: log.With("target", name),
+		failed:  map[string]*failure[T]{},
 		applied: map[string]T{}, flushes: make(chan chan<- error),
 	}
 }
@@ -119,6 +120,7 @@ func (r *Reconciler[T]) Prune() {
 
 // Run reconciles until ctx is done.
 func (r *Reconciler[T]) Run(ctx context.Context) error {
+	// statedb needs a write transaction to subscribe to changes. No row is written.
 	txn := r.db.WriteTxn(r.table)
 	changes, err := r.table.Changes(txn)
 	if err != nil {
@@ -138,6 +140,7 @@ func (r *Reconciler[T]) Run(ctx context.Context) error {
 		} else {
 			retry.Stop()
 		}
+
 		select {
 		case <-more:
 		case <-retry.C:
@@ -156,7 +159,9 @@ func (r *Reconciler[T]) Run(ctx context.Context) error {
 
 // applyChanges applies the changes up to now. It returns a channel that is
 // closed when there are more.
-func (r *Reconciler[T]) applyChanges(ctx context.Context, changes statedb.ChangeIterator[*table.Row[T]]) <-chan struct{} {
+func (r *Reconciler[T]) applyChanges(
+	ctx context.Context, changes statedb.ChangeIterator[*table.Row[T]],
+) <-chan struct{} {
 	read := r.db.ReadTxn()
 	batch, _ := changes.Next(read)
 	var done []outcome[T]
@@ -174,10 +179,13 @@ func (r *Reconciler[T]) applyChanges(ctx context.Context, changes statedb.Change
 		case r.UpdateAll != nil && !change.Deleted && (!r.BatchOnlyNew || change.Object.IsNew()):
 			updates = append(updates, change.Object)
 		default:
+			// The batched updates came first, so they must be applied first.
 			flush()
 			done = r.applyChange(ctx, change, done)
 		}
 		n++
+
+		// A long batch must not hold back statuses or urgent rows until its end.
 		if n%statusBatchSize == 0 {
 			flush()
 			r.setStatuses(done)
@@ -211,6 +219,7 @@ func (r *Reconciler[T]) applyChange(
 		r.remove(ctx, key, row.Object)
 		return done
 	}
+
 	if old := r.failed[key]; old != nil && old.deleted {
 		// A row whose deletion failed exists again. The update overwrites the
 		// old entry, or deletes it if the row has moved.
@@ -290,10 +299,13 @@ func (r *Reconciler[T]) recordFailedDeletes() {
 			first = key
 		}
 	}
+
 	text := ""
 	if count > 0 {
-		text = fmt.Sprintf("%d deleted %s could not be removed yet, including %s", count, r.name, first)
+		text = fmt.Sprintf("%d deleted %s could not be removed yet, including %s",
+			count, r.name, first)
 	}
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.deleteProblem = text
@@ -304,7 +316,9 @@ func (r *Reconciler[T]) recordFailedDeletes() {
 func (r *Reconciler[T]) Problems() []string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return slices.DeleteFunc([]string{r.deleteProblem, r.pruneProblem}, func(s string) bool { return s == "" })
+	return slices.DeleteFunc([]string{r.deleteProblem, r.pruneProblem}, func(s string) bool {
+		return s == ""
+	})
 }
 
 // untilRetry returns the time until the next retry. Retries are batched, at
@@ -341,6 +355,7 @@ func (r *Reconciler[T]) retry(ctx context.Context) []outcome[T] {
 		}
 		done = append(done, r.update(ctx, key, row))
 	}
+
 	if len(r.failed) < before {
 		r.retrySoon(now)
 	}
@@ -362,6 +377,7 @@ func (r *Reconciler[T]) setStatuses(done []outcome[T]) {
 	if len(done) == 0 {
 		return
 	}
+
 	now := time.Now()
 	applied := &table.Status{Kind: table.Done, At: now}
 	var failed *table.Status // shared by consecutive rows with the same error
@@ -387,18 +403,21 @@ func (r *Reconciler[T]) runPrune(ctx context.Context) {
 	for id := range settled {
 		settled[id] = r.synced(identity.ClusterID(id))
 	}
+
 	synced := func(id identity.ClusterID) bool { return settled[id] }
 	desired := func(yield func(T) bool) { r.table.Objects(r.db.ReadTxn())(yield) }
 	var err error
 	if r.NeedsPrune == nil || r.NeedsPrune(synced) {
 		err = r.target.Prune(ctx, desired, synced)
 	}
+
 	text := ""
 	if err != nil {
 		r.log.Warn("failed to remove stale entries; will retry", "error", err)
 		text = fmt.Sprintf("stale %s remain: %v", r.name, err)
 		time.AfterFunc(LongestRetry, r.Prune)
 	}
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.pruneProblem = text

@@ -14,6 +14,7 @@ func (r *Reconciler[T]) applyUrgent(ctx context.Context) {
 	if r.Urgent == nil {
 		return
 	}
+
 	read := r.db.ReadTxn()
 	var done []outcome[T]
 	for _, row := range r.Urgent(read) {

@@ -68,9 +68,11 @@ func (r Warning) IsUserError() bool { return r.Reason != ReasonUnsupported }
 //
 // The row has no selector, because its backends come from EndpointSlices.
 func Convert(s *corev1.Service) (row lb.Service, warnings []Warning, ok bool) {
-	if _, others := s.Labels[LabelServiceProxyName]; others || s.Spec.Type == corev1.ServiceTypeExternalName {
+	_, hasOtherProxy := s.Labels[LabelServiceProxyName]
+	if hasOtherProxy || s.Spec.Type == corev1.ServiceTypeExternalName {
 		return lb.Service{}, nil, false
 	}
+
 	row = lb.Service{
 		Name:     lb.Name{Namespace: s.Namespace, Name: s.Name},
 		Affinity: lb.AffinityNone,
@@ -95,6 +97,7 @@ func Convert(s *corev1.Service) (row lb.Service, warnings []Warning, ok bool) {
 		}
 		row.Ports = append(row.Ports, port)
 	}
+
 	if !row.Headless {
 		row.ClusterIPs = parseAddresses(s.Spec.ClusterIPs, "clusterIPs", unsupported)
 		row.ExternalIPs, row.RestrictedIPs = externalIPs(s, unsupported)
@@ -102,6 +105,7 @@ func Convert(s *corev1.Service) (row lb.Service, warnings []Warning, ok bool) {
 			row.SourceRanges = sourceRanges(rangesOf(s), unsupported)
 		}
 	}
+
 	warnings = append(warnings, annotate(&row, s.Annotations)...)
 	warnings = append(warnings, limitExposure(&row, s)...)
 	return row, warnings, true
@@ -122,10 +126,14 @@ func rowPort(p corev1.ServicePort) (lb.ServicePort, bool) {
 	if err != nil {
 		return lb.ServicePort{}, false
 	}
-	port := lb.ServicePort{Name: p.Name, Protocol: protocol, Port: uint16(p.Port), NodePort: uint16(p.NodePort)}
+
+	port := lb.ServicePort{
+		Name: p.Name, Protocol: protocol, Port: uint16(p.Port), NodePort: uint16(p.NodePort),
+	}
 	if p.AppProtocol != nil {
 		port.AppProtocol = *p.AppProtocol
 	}
+
 	switch {
 	case p.TargetPort.Type == intstr.String: // the number comes from the slices
 	case p.TargetPort.IntVal != 0:
@@ -139,17 +147,22 @@ func rowPort(p corev1.ServicePort) (lb.ServicePort, bool) {
 // externalIPs returns spec.externalIPs and the load balancer IPs that reach the
 // nodes without DNAT. If the Service has source ranges, only the latter are
 // restricted.
-func externalIPs(s *corev1.Service, unsupported func(string, ...any)) (addresses, restricted []netip.Addr) {
+func externalIPs(
+	s *corev1.Service, unsupported func(string, ...any),
+) (addresses, restricted []netip.Addr) {
 	addresses = parseAddresses(s.Spec.ExternalIPs, "externalIPs", unsupported)
 	if s.Spec.Type != corev1.ServiceTypeLoadBalancer {
 		return addresses, nil
 	}
+
 	var texts []string
 	for _, ingress := range s.Status.LoadBalancer.Ingress {
-		if ingress.IP != "" && (ingress.IPMode == nil || *ingress.IPMode == corev1.LoadBalancerIPModeVIP) {
+		isVIP := ingress.IPMode == nil || *ingress.IPMode == corev1.LoadBalancerIPModeVIP
+		if ingress.IP != "" && isVIP {
 			texts = append(texts, ingress.IP)
 		}
 	}
+
 	for _, a := range parseAddresses(texts, "loadBalancer.ingress", unsupported) {
 		if slices.Contains(addresses, a) {
 			continue
@@ -204,7 +217,9 @@ func sourceRanges(texts []string, unsupported func(string, ...any)) (ranges []ne
 }
 
 // parseAddresses parses a field's addresses, skipping invalid service IPs.
-func parseAddresses(texts []string, field string, unsupported func(string, ...any)) (addresses []netip.Addr) {
+func parseAddresses(
+	texts []string, field string, unsupported func(string, ...any),
+) (addresses []netip.Addr) {
 	for _, text := range texts {
 		a, err := netip.ParseAddr(text)
 		if err == nil {
@@ -232,7 +247,8 @@ func annotate(row *lb.Service, annotations map[string]string) (all []Warning) {
 	}
 
 	ours := OurAnnotations(annotations)
-	maps.DeleteFunc(ours, func(key, _ string) bool { return IsExposureMistake(key) }) // limitExposure reports these.
+	// limitExposure reports these.
+	maps.DeleteFunc(ours, func(key, _ string) bool { return IsExposureMistake(key) })
 	valid, messages := lb.SalvageAnnotations(ours)
 	for _, message := range messages[:min(len(messages), maxInvalidAnnotations)] {
 		all = append(all, Warning{ReasonInvalidAnnotation, message})
@@ -249,13 +265,16 @@ func annotate(row *lb.Service, annotations map[string]string) (all []Warning) {
 	if !row.Global {
 		return all
 	}
+
+	// The row has no cluster yet, so check it with the longest name and the highest ID.
 	stored := row.Exported()
 	stored.Cluster = strings.Repeat("c", 63)
 	stored.ClusterID = 255
 	if err := lb.CheckService(stored); err != nil {
 		row.Global = false
 		row.Shared = false
-		all = append(all, Warning{ReasonNotGlobal, fmt.Sprintf("the Service is not global: %v", err)})
+		all = append(all, Warning{ReasonNotGlobal, fmt.Sprintf("the Service is not global: %v",
+			err)})
 	}
 	return all
 }
@@ -265,7 +284,8 @@ func annotate(row *lb.Service, annotations map[string]string) (all []Warning) {
 func OurAnnotations(all map[string]string) map[string]string {
 	var ours map[string]string
 	for key, value := range all {
-		if a, known := annotations.Lookup(key); known && a.Use == annotations.Local && slices.Contains(a.On, "Service") {
+		a, known := annotations.Lookup(key)
+		if known && a.Use == annotations.Local && slices.Contains(a.On, "Service") {
 			continue
 		}
 		if strings.HasPrefix(key, "service.cilium.io/") || strings.HasPrefix(key, "io.cilium/") ||

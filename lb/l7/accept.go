@@ -34,7 +34,9 @@ type acceptor struct {
 	listeners map[net.Listener]struct{}
 }
 
-func newAcceptor(listeners []net.Listener, serve func(net.Conn), drain *drainSignal, log *slog.Logger) *acceptor {
+func newAcceptor(
+	listeners []net.Listener, serve func(net.Conn), drain *drainSignal, log *slog.Logger,
+) *acceptor {
 	a := &acceptor{
 		serve: serve, drain: drain, log: log,
 		started: make(chan struct{}), listeners: map[net.Listener]struct{}{},

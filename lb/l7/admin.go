@@ -44,12 +44,21 @@ type adminAPI struct {
 
 func (a *adminAPI) handler() http.Handler {
 	registry := prometheus.NewRegistry()
-	connections := prometheus.GaugeOpts{Name: "causeway_l7_connections", Help: "Open client connections."}
-	goroutines := prometheus.GaugeOpts{Name: "causeway_l7_goroutines", Help: "Goroutines of the L7 proxy."}
-	if a.gateway {
-		goroutines = prometheus.GaugeOpts{Name: "causeway_gateway_goroutines", Help: "Goroutines of the gateway proxy."}
-		connections = prometheus.GaugeOpts{Name: "causeway_gateway_connections", Help: "Open client connections."}
+	connections := prometheus.GaugeOpts{
+		Name: "causeway_l7_connections", Help: "Open client connections.",
 	}
+	goroutines := prometheus.GaugeOpts{
+		Name: "causeway_l7_goroutines", Help: "Goroutines of the L7 proxy.",
+	}
+	if a.gateway {
+		goroutines = prometheus.GaugeOpts{
+			Name: "causeway_gateway_goroutines", Help: "Goroutines of the gateway proxy.",
+		}
+		connections = prometheus.GaugeOpts{
+			Name: "causeway_gateway_connections", Help: "Open client connections.",
+		}
+	}
+
 	registry.MustRegister(a.observer,
 		prometheus.NewGaugeFunc(goroutines, func() float64 { return float64(runtime.NumGoroutine()) }),
 		prometheus.NewGaugeFunc(connections, func() float64 { return float64(a.connections()) }))
@@ -61,6 +70,7 @@ func (a *adminAPI) handler() http.Handler {
 	if a.accessLog != nil {
 		mux.HandleFunc("GET "+state.AccessLogPath, stream("application/x-ndjson", a.accessLog.Send))
 	}
+
 	mux.HandleFunc("POST /v1/drain", func(w http.ResponseWriter, _ *http.Request) {
 		a.drain.start()
 		writeJSON(w, a.status())
@@ -98,6 +108,7 @@ func (a *adminAPI) status() state.ProxyStatus {
 	if problem != "" {
 		s.Problems = append(s.Problems, problem)
 	}
+
 	s.Problems = slices.Concat(s.Problems, a.filters.Problems(), a.table.Problems())
 	s.Failovers = a.table.Failovers()
 	return s
@@ -108,8 +119,9 @@ func (a *adminAPI) portStatus() []state.PortStatus {
 	list := []state.PortStatus{}
 	for _, port := range a.table.Ports() {
 		s := state.PortStatus{
-			Route: *port.Route(), Frontends: frontends[port.Key()], Backends: []state.BackendStatus{},
-			Stats: a.observer.Stats(port),
+			Route: *port.Route(), Frontends: frontends[port.Key()],
+			Backends: []state.BackendStatus{},
+			Stats:    a.observer.Stats(port),
 		}
 		s.Shares, s.Reason, s.Code = port.SharesWithCode()
 		s.Failing = port.FailingClusters()
@@ -140,10 +152,12 @@ func (a *adminAPI) tap(w http.ResponseWriter, r *http.Request) {
 	if s := r.FormValue("sample"); s != "" {
 		percent, err = strconv.ParseFloat(s, 64)
 	}
+
 	if !ok || err != nil || !(percent > 0 && percent <= 100) {
 		http.Error(w, "want service=NAMESPACE/NAME, and sample as a percentage from 0 to 100", http.StatusBadRequest)
 		return
 	}
+
 	tap := a.observer.Tap(lb.Name{Namespace: namespace, Name: name}, percent)
 	defer a.observer.Untap(tap)
 	w.Header().Set("Content-Type", "application/x-ndjson")
@@ -167,7 +181,9 @@ func (a *adminAPI) tap(w http.ResponseWriter, r *http.Request) {
 }
 
 // stream returns a handler that passes everything that send writes to the agent.
-func stream(contentType string, send func(context.Context, func([]byte) error) error) http.HandlerFunc {
+func stream(
+	contentType string, send func(context.Context, func([]byte) error) error,
+) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", contentType)
 		response := http.NewResponseController(w)
@@ -192,7 +208,9 @@ func (a *adminAPI) resetDead(w http.ResponseWriter, r *http.Request) {
 
 // failBack serves state.FailbackPath.
 func (a *adminAPI) failBack(w http.ResponseWriter, r *http.Request) {
-	serveResets(w, r, func(failbacks []state.Failback) []int { return a.upstreams.failBack(a.table, failbacks) })
+	serveResets(w, r, func(failbacks []state.Failback) []int {
+		return a.upstreams.failBack(a.table, failbacks)
+	})
 }
 
 func serveResets[Cause any](w http.ResponseWriter, r *http.Request, reset func([]Cause) []int) {

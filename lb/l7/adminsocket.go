@@ -33,10 +33,12 @@ func listenAdmin(path string) (*adminSockets, error) {
 func listenUnix(path string) (net.Listener, error) {
 	if conn, err := net.Dial("unix", path); err == nil {
 		conn.Close()
-		return nil, fmt.Errorf("another proxy is listening at %s: use a different admin socket", path)
+		return nil, fmt.Errorf("another proxy is listening at %s: use a different admin socket",
+			path)
 	} else if errors.Is(err, unix.ECONNREFUSED) {
 		os.Remove(path)
 	}
+
 	l, err := net.Listen("unix", path)
 	if err != nil {
 		return nil, fmt.Errorf("open the admin socket: %w", err)
@@ -60,12 +62,14 @@ func serveAdmin(cfg *Config, api *adminAPI, listeners *acceptor) (_ *adminServer
 	if cfg.Admin == "" {
 		return &adminServer{}, nil
 	}
+
 	sockets := cfg.admin
 	if sockets == nil {
 		if sockets, err = listenAdmin(cfg.Admin); err != nil {
 			return nil, err
 		}
 	}
+
 	a := &adminServer{listeners: sockets.listeners}
 	a.http = &http.Server{Handler: api.handler(), ReadHeaderTimeout: 10 * time.Second}
 	a.work.Go(func() { a.http.Serve(sockets.calls) })

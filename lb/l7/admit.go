@@ -41,7 +41,9 @@ func (p *proxy) charge(c *connection, owner netip.Addr) bool {
 }
 
 func (p *proxy) rejectionRecord(client *exchange.Client) *proxyrecord.Record {
-	r := &proxyrecord.Record{End: time.Now(), Client: client.Address, Frontend: client.Frontend, Local: overShare}
+	r := &proxyrecord.Record{
+		End: time.Now(), Client: client.Address, Frontend: client.Frontend, Local: overShare,
+	}
 	if o := client.Original; o != nil {
 		server := o.Peer
 		r.Ingress = client.Address.Addr() != o.Pod

@@ -50,10 +50,12 @@ func newBudget(cfg *Config, files int, heap int64) budget {
 	if !cfg.Gateway {
 		b.queries = min(files/5, dns.DefaultMaxPending)
 	}
+
 	b.sockets = files - 2*b.pipes - b.queries
 	if n := cfg.Limits.Connections; n > 0 && n <= b.sockets/2 {
 		b.sockets = 2 * n
 	}
+
 	if heap > 0 {
 		b.sockets = min(b.sockets, int(heap/socketMemory))
 		b.queries = min(b.queries, int(heap/queryMemory))

@@ -28,6 +28,7 @@ func BuildIDOf(path string) (string, error) {
 			content = note.Open()
 		}
 	}
+
 	sum := sha256.New()
 	if _, err := io.Copy(sum, content); err != nil {
 		return "", fmt.Errorf("read the binary %s: %w", path, err)

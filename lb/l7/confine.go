@@ -37,15 +37,18 @@ func RunConfined(ctx context.Context, cfg Config) error {
 		}
 		return restart(cfg)
 	}
+
 	resume := unroot.Files
 	if cfg.Gateway {
 		resume = unroot.Resume
 		cfg.Agent = "./" + filepath.Base(cfg.Agent)
 	}
+
 	files, err := resume()
 	if err != nil {
 		return err
 	}
+
 	cfg.Version = os.Getenv(versionEnv)
 	cfg.Listeners = nil
 	cfg.OTLPCAFile = os.Getenv(collectorCAEnv)
@@ -61,6 +64,7 @@ func RunConfined(ctx context.Context, cfg Config) error {
 		}
 		cfg.Listeners = append(cfg.Listeners, l)
 	}
+
 	if cfg.Gateway && cfg.Admin != "" {
 		cfg.admin = &adminSockets{cfg.Listeners[0], cfg.Listeners[1]}
 		cfg.Listeners = cfg.Listeners[2:]
@@ -80,10 +84,12 @@ func restart(cfg Config) error {
 		defer admin.listeners.Close()
 		listeners = append([]net.Listener{admin.calls, admin.listeners}, listeners...)
 	}
+
 	env, files, err := confinedEnv(cfg)
 	if err != nil {
 		return err
 	}
+
 	for _, l := range listeners {
 		socket, ok := l.(interface{ File() (*os.File, error) })
 		if !ok {
@@ -95,12 +101,14 @@ func restart(cfg Config) error {
 		}
 		files = append(files, f)
 	}
+
 	// The directories above the agent's socket are closed to other users.
 	if cfg.Gateway {
 		if err := os.Chdir(filepath.Dir(cfg.Agent)); err != nil {
 			return fmt.Errorf("entering the directory of the agent's socket: %w", err)
 		}
 	}
+
 	return unroot.Exec(unroot.Sandbox{
 		ID: routing.ProxyUID, KeepRoot: !cfg.Gateway, Hidden: unroot.SecretDirs,
 		Env:  append(env, versionEnv+"="+cfg.Version),
@@ -118,6 +126,7 @@ func confinedEnv(cfg Config) (env []string, copies []*os.File, err error) {
 	if cfg.OTLPCAFile != "" {
 		needed = append(needed, collectorCAEnv+"="+cfg.OTLPCAFile)
 	}
+
 	for _, pair := range needed {
 		name, value, _ := strings.Cut(pair, "=")
 		if namesFile(name) {

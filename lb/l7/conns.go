@@ -61,10 +61,13 @@ func newConnSet(b budget) (*connSet, error) {
 	if err != nil {
 		return nil, err
 	}
-	sockets := &socketPool{Capacity: b.sockets, Light: b.sockets / lightFraction, Evict: idle.remove}
+	sockets := &socketPool{
+		Capacity: b.sockets, Light: b.sockets / lightFraction, Evict: idle.remove,
+	}
 	return &connSet{
-		sockets: sockets, upstreams: upstreams{sockets: sockets}, pipes: make(chan struct{}, b.pipes),
-		idle: idle, active: map[net.Conn]activeSocket{},
+		sockets: sockets, upstreams: upstreams{sockets: sockets},
+		pipes: make(chan struct{}, b.pipes),
+		idle:  idle, active: map[net.Conn]activeSocket{},
 	}, nil
 }
 
@@ -107,6 +110,7 @@ func (s *connSet) end(c *connection) {
 	if c.client.Server != nil {
 		c.client.Server.Remove()
 	}
+
 	s.sockets.Release(&c.slot)
 	s.count.Add(-1)
 	s.serving.Done()

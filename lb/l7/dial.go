@@ -71,17 +71,23 @@ func senderOf(client state.Client) sender {
 // probeSender returns the sender of a connection that carries no client's request, and so may pass
 // a pod's guard. The gateway proxy's mark may select another path, so it has that of its requests.
 func (d *dialer) probeSender(e *balance.Endpoint, as uint32) sender {
-	return sender{identity: as, checked: d.table.Self().Priority != 0 || e.Port().Route().Authenticated}
+	return sender{
+		identity: as, checked: d.table.Self().Priority != 0 || e.Port().Route().Authenticated,
+	}
 }
 
 // dial connects to a backend on behalf of a pod, from the node's source
 // address, and tags the socket with the pod's identity.
-func (d *dialer) dial(ctx context.Context, e *balance.Endpoint, pod state.Client) (net.Conn, error) {
+func (d *dialer) dial(
+	ctx context.Context, e *balance.Endpoint, pod state.Client,
+) (net.Conn, error) {
 	return d.withinShare(pod.Address, e, func() (net.Conn, error) { return d.connect(ctx, e, senderOf(pod)) })
 }
 
 // dialWatched is dial for a caller that picks another backend if this one is silent.
-func (d *dialer) dialWatched(ctx context.Context, e *balance.Endpoint, pod state.Client) (net.Conn, error) {
+func (d *dialer) dialWatched(
+	ctx context.Context, e *balance.Endpoint, pod state.Client,
+) (net.Conn, error) {
 	path := balance.Path{Endpoint: e, Identity: pod.Identity}
 	return d.silence.Dial(ctx, path, func(ctx context.Context) (net.Conn, error) { return d.dial(ctx, e, pod) })
 }
@@ -94,6 +100,7 @@ func (d *dialer) openProbe(path balance.Path) (int, error) {
 	if to.Is4() {
 		family = unix.AF_INET
 	}
+
 	fd, err := unix.Socket(family, unix.SOCK_STREAM|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		return 0, os.NewSyscallError("socket", err)
@@ -104,6 +111,7 @@ func (d *dialer) openProbe(path balance.Path) (int, error) {
 	if err == nil && found {
 		err = os.NewSyscallError("bind", unix.Bind(fd, silence.Sockaddr(netip.AddrPortFrom(source, 0))))
 	}
+
 	if err != nil {
 		unix.Close(fd)
 		return 0, err
@@ -113,11 +121,14 @@ func (d *dialer) openProbe(path balance.Path) (int, error) {
 
 // withinShare calls dial if owner may have another socket. A pooled connection
 // keeps counting for the client that has caused it. e may be nil.
-func (d *dialer) withinShare(owner netip.Addr, e *balance.Endpoint, dial func() (net.Conn, error)) (net.Conn, error) {
+func (d *dialer) withinShare(
+	owner netip.Addr, e *balance.Endpoint, dial func() (net.Conn, error),
+) (net.Conn, error) {
 	slot := new(socketSlot)
 	if !d.conns.take(slot, owner, share.Admitted) {
 		return nil, balance.Excuse(exchange.ErrOverflow)
 	}
+
 	conn, err := dial()
 	if err != nil {
 		d.conns.sockets.Release(slot)
@@ -137,6 +148,7 @@ func (d *dialer) connect(ctx context.Context, e *balance.Endpoint, from sender) 
 	if e.Port() == d.redirects {
 		return d.dialOnward(ctx, "tcp", e.Address())
 	}
+
 	self := d.table.Self()
 	timeout := d.timeout
 	if e.Port().IsExternal() {
@@ -145,6 +157,7 @@ func (d *dialer) connect(ctx context.Context, e *balance.Endpoint, from sender) 
 		from.hops = 0
 		from.checked = false
 	}
+
 	timeout = lb.ConnectTimeout(cmp.Or(e.Port().ConnectTimeout(), timeout), e.RTT())
 	return e.ConnectAs(from.identity, func() (net.Conn, error) {
 		return dialFrom(ctx, "tcp", e.Address(), self, from, timeout)
@@ -162,7 +175,9 @@ func (d *dialer) dialAsNode(ctx context.Context, e *balance.Endpoint) (net.Conn,
 }
 
 // dialDNS connects to a pod's DNS server. Queries over UDP have their own limit.
-func (d *dialer) dialDNS(ctx context.Context, network string, client netip.AddrPort) (net.Conn, error) {
+func (d *dialer) dialDNS(
+	ctx context.Context, network string, client netip.AddrPort,
+) (net.Conn, error) {
 	if network == "udp" {
 		return d.dialOnward(ctx, network, client)
 	}
@@ -170,7 +185,9 @@ func (d *dialer) dialDNS(ctx context.Context, network string, client netip.AddrP
 }
 
 // dialOnward connects to the original server of a redirected connection.
-func (d *dialer) dialOnward(ctx context.Context, network string, client netip.AddrPort) (net.Conn, error) {
+func (d *dialer) dialOnward(
+	ctx context.Context, network string, client netip.AddrPort,
+) (net.Conn, error) {
 	if d.onward != nil {
 		return d.onward(ctx, network)
 	}

@@ -90,10 +90,12 @@ func (f *feed) readAgent(ctx context.Context, socket string) (read bool, err err
 	if synced, _ := f.status(); synced {
 		from += "&" + state.Knows
 	}
+
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, from, nil)
 	if err != nil {
 		return false, err
 	}
+
 	response, err := transport.RoundTrip(request)
 	if err != nil {
 		return false, err
@@ -134,6 +136,7 @@ func (f *feed) read(r io.Reader) (read bool, err error) {
 		f.apply(updates)
 		read = true
 	}
+
 	if lines.Err() != nil {
 		return read, lines.Err()
 	}
@@ -156,10 +159,12 @@ func (f *feed) apply(updates []state.Update) {
 
 // trackFrontends tracks the updates that affect frontends. f.mu is held.
 func (f *feed) trackFrontends(u *state.Update) {
+	// A snapshot is collected aside, so that the old frontends serve until Synced.
 	current := f.frontends
 	if f.pending != nil {
 		current = f.pending
 	}
+
 	switch {
 	case u.Reset:
 		f.pending = map[netip.AddrPort]lb.PortKey{}

@@ -54,10 +54,12 @@ func (p *proxy) serveGateway(c *connection) connState {
 			return ended
 		}
 	}
+
 	router := p.filters.Gateway(client, at)
 	if !router.Admits(at.Gateway) {
 		return p.reject(client, "source not allowed")
 	}
+
 	client.Port = p.unrouted
 	client.Router = router
 	client.Pod = state.Client{Address: p.ownerOf(client), Identity: p.table.Self().HostIdentity}
@@ -124,10 +126,12 @@ func (p *proxy) terminate(client *exchange.Client, router *filter.Conn) connStat
 	if !ok {
 		return ended
 	}
+
 	conn := transport.Server(tcp, client.Read, p.serverTLS)
 	if timeout := p.cfg.Limits.HeaderTimeout; timeout > 0 {
 		conn.SetWriteDeadline(time.Now().Add(timeout))
 	}
+
 	// Without a context that ends, crypto/tls needs no goroutine to watch it.
 	if err := conn.HandshakeContext(router.HandshakeContext(context.Background())); err != nil {
 		reason := "TLS handshake failed"
@@ -138,6 +142,7 @@ func (p *proxy) terminate(client *exchange.Client, router *filter.Conn) connStat
 		p.cfg.Log.Debug(reason, "client", client.Address, "address", client.Frontend, "error", err)
 		return ended
 	}
+
 	conn.SetWriteDeadline(time.Time{})
 	client.Conn = conn
 	client.Read = nil
@@ -150,6 +155,7 @@ func (p *proxy) terminate(client *exchange.Client, router *filter.Conn) connStat
 	if awaitPlaintext(client) != nil {
 		return ended
 	}
+
 	setDeadline(conn, 0)
 	limitUnread(tcp, p.cfg.Limits.StallTimeout)
 	return p.serveRouted(client, session.NegotiatedProtocol == "h2")
@@ -200,6 +206,7 @@ func (p *proxy) serveStream(client *exchange.Client, to filter.Stream) connState
 		}
 		p.cfg.Log.Debug("failed to connect to a backend", "port", to.Port.Key(), "error", err)
 	}
+
 	p.observer.Begin(client.Port, exchange.TCP)
 	p.observer.End(&exchange.Record{
 		Protocol: exchange.TCP, Client: client, Port: client.Port, GRPC: -1, Began: time.Now(),
@@ -214,7 +221,8 @@ func (p *proxy) countRejection(client *exchange.Client, reason, detail string) {
 	p.observer.Rejected(reason)
 	if p.records.Admit() {
 		p.records.Add(&proxyrecord.Record{
-			End: time.Now(), Client: client.Address, Frontend: client.Frontend, Local: reason, Detail: detail,
+			End: time.Now(), Client: client.Address, Frontend: client.Frontend, Local: reason,
+			Detail: detail,
 		})
 	}
 }

@@ -28,11 +28,16 @@ func newIdleSet() (*idleSet, error) {
 		return nil, fmt.Errorf("waiting for connections needs an epoll instance: %w",
 			os.NewSyscallError("epoll_create1", err))
 	}
+
 	if err := unix.SetNonblock(fd, true); err != nil { // or else os.File would block a thread
 		unix.Close(fd)
 		return nil, err
 	}
-	s := &idleSet{fd: fd, epoll: os.NewFile(uintptr(fd), "idle connections"), conns: map[int32]*connection{}}
+
+	s := &idleSet{
+		fd: fd, epoll: os.NewFile(uintptr(fd), "idle connections"),
+		conns: map[int32]*connection{},
+	}
 	if s.raw, err = s.epoll.SyscallConn(); err != nil {
 		s.epoll.Close()
 		return nil, err
@@ -47,10 +52,12 @@ func (s *idleSet) add(c *connection) (added bool) {
 	if !ok {
 		return false
 	}
+
 	raw, err := socket.SyscallConn()
 	if err != nil {
 		return false
 	}
+
 	raw.Control(func(fd uintptr) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
@@ -63,7 +70,9 @@ func (s *idleSet) add(c *connection) (added bool) {
 		}
 		// This also fires for data that is already queued. After one event, the
 		// descriptor must be rearmed.
-		event := unix.EpollEvent{Events: unix.EPOLLIN | unix.EPOLLRDHUP | unix.EPOLLONESHOT, Fd: int32(fd)}
+		event := unix.EpollEvent{
+			Events: unix.EPOLLIN | unix.EPOLLRDHUP | unix.EPOLLONESHOT, Fd: int32(fd),
+		}
 		if unix.EpollCtl(s.fd, operation, int(fd), &event) != nil {
 			return
 		}
@@ -129,9 +138,11 @@ func (s *idleSet) run(resume func(*connection)) error {
 func (s *idleSet) expired(now time.Time, timeout time.Duration) (list []*connection) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if timeout <= 0 || now.Sub(s.lastScan) < timeout/10 {
 		return nil
 	}
+
 	s.lastScan = now
 	for fd, c := range s.conns {
 		if now.Sub(c.idleSince) >= timeout {

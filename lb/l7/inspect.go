@@ -37,7 +37,9 @@ const streamCheck = time.Second
 
 // inspect terminates a redirected connection's TLS, and serves the decrypted
 // connection.
-func (p *proxy) inspect(client *exchange.Client, rule *policy.Inspection, protocols []string) connState {
+func (p *proxy) inspect(
+	client *exchange.Client, rule *policy.Inspection, protocols []string,
+) connState {
 	session := p.keys.Session(client, client.Guard.(*gate.Pass))
 	origin, err := p.terminateFor(client, session, rule, protocols)
 	if err != nil {
@@ -48,6 +50,7 @@ func (p *proxy) inspect(client *exchange.Client, rule *policy.Inspection, protoc
 		p.forwardStream(client, session, origin)
 		return ended
 	}
+
 	// The server's connection waits no longer than its offer, even for a silent client.
 	http2 := client.Conn.(*transport.Conn).ConnectionState().NegotiatedProtocol == "h2"
 	withdraw := exchange.Offer(client.Server, session.RouteRequests(http2), origin)
@@ -70,23 +73,28 @@ func (p *proxy) terminateFor(
 	if err != nil {
 		return nil, err
 	}
+
 	origin, protocol, err := p.dialOrigin(client, handshake.Origin)
 	if err != nil {
 		return nil, err
 	}
+
 	cfg, err := handshake.Client(protocol)
 	if err != nil {
 		origin.Close()
 		return nil, err
 	}
+
 	conn := transport.Server(client.Conn.(*net.TCPConn), client.Read, cfg)
 	if timeout := p.cfg.Limits.HeaderTimeout; timeout > 0 {
 		conn.SetDeadline(time.Now().Add(timeout))
 	}
+
 	if err := conn.HandshakeContext(context.Background()); err != nil {
 		origin.Close()
 		return nil, fmt.Errorf("%w: %w", errClientTLS, err)
 	}
+
 	conn.SetDeadline(time.Time{})
 	client.Conn = conn
 	client.Read = nil
@@ -94,19 +102,23 @@ func (p *proxy) terminateFor(
 }
 
 // dialOrigin connects to the client's server, with TLS unless cfg is nil.
-func (p *proxy) dialOrigin(client *exchange.Client, cfg *tls.Config) (conn net.Conn, protocol string, err error) {
+func (p *proxy) dialOrigin(
+	client *exchange.Client, cfg *tls.Config,
+) (conn net.Conn, protocol string, err error) {
 	if conn, err = p.env.Dial(p.ctx, client.Server, client.Who()); err != nil {
 		return nil, "", fmt.Errorf("%w: %w", errOriginConnect, err)
 	}
 	if cfg == nil {
 		return conn, "", nil
 	}
+
 	ctx, cancel := context.WithTimeout(p.ctx, exchange.HandshakeTimeout(client.Server))
 	defer cancel()
 	secure := transport.Client(conn.(*net.TCPConn), cfg)
 	if err = secure.HandshakeContext(ctx); err == nil {
 		return secure, secure.ConnectionState().NegotiatedProtocol, nil
 	}
+
 	conn.Close()
 	if _, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
 		return nil, "", fmt.Errorf("%w: %w", errOriginCertificate, err)
@@ -129,11 +141,13 @@ func (p *proxy) failInspection(client *exchange.Client, name string, err error) 
 			alert = code
 		}
 	}
+
 	p.keys.Warn("TLS inspection failed", "client", client.Address.Addr(), "serverName", name, "error", err)
 	p.observer.Begin(client.Port, exchange.TCP)
 	p.observer.End(&exchange.Record{
-		Protocol: exchange.TCP, Client: client, Port: client.Port, GRPC: -1, Began: time.Now(), Local: reason.Error(),
-		Host: []byte(name), Route: inspect.DetailOf(err, reason),
+		Protocol: exchange.TCP, Client: client, Port: client.Port, GRPC: -1, Began: time.Now(),
+		Local: reason.Error(),
+		Host:  []byte(name), Route: inspect.DetailOf(err, reason),
 	})
 	if alert != 0 {
 		client.Conn.Write([]byte{21, 3, 3, 0, 2, 2, alert})
@@ -151,10 +165,12 @@ func (p *proxy) awaitHTTP(client *exchange.Client, http2 bool) bool {
 			return false
 		}
 	}
+
 	setDeadline(client.Conn, 0)
 	if proto := sniff(client.Read); (http2 && proto == protoHTTP2) || (!http2 && proto == protoHTTP1) {
 		return true
 	}
+
 	client.Read = nil
 	client.Guard.Refused(client.Server.Address())
 	p.refuse(client, balance.ErrForbidden)

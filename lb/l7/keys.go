@@ -33,14 +33,17 @@ func (k *keyLoader) apply(updates []state.Update) error {
 			k.next = u.Keys
 		}
 	}
+
 	if k.next == nil {
 		return nil
 	}
+
 	if !k.next.Empty() && k.user != 0 && os.Geteuid() == 0 {
 		if err := k.dropRoot(); err != nil {
 			return fmt.Errorf("TLS inspection is unavailable, because the proxy does not use keys as root: %w", err)
 		}
 	}
+
 	k.keys.Apply(k.next)
 	k.next = nil
 	return nil

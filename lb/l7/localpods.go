@@ -58,6 +58,7 @@ func (n *newPods) identifyRemote(self state.Self, client *exchange.Client) {
 		client.Pod.Identity = uint32(pod) | identity.Masqueraded | identity.Claimed
 		return
 	}
+
 	if who, seen, ok := (*pods).Remote(client.Address.Addr(), self.ClusterID); ok {
 		client.Pod.Identity = uint32(who) | identity.Masqueraded
 		client.Address = netip.AddrPortFrom(seen, client.Address.Port())

@@ -50,6 +50,7 @@ func (p *proxy) serveRedirected(c *connection) connState {
 	if verdict.Direction == policy.Ingress {
 		client.Address = netip.AddrPortFrom(verdict.Peer, 0)
 	}
+
 	if !p.charge(c, client.Address.Addr()) {
 		return ended
 	}
@@ -57,6 +58,7 @@ func (p *proxy) serveRedirected(c *connection) connState {
 		p.dns.ServeTCP(p.ctx, client.Conn, peer, pass)
 		return ended
 	}
+
 	client.Guard, client.Port, client.Server = pass, p.redirects, p.redirects.Server(peer)
 	client.Pod = p.table.Client(client.Address.Addr())
 	return p.serveClient(client)

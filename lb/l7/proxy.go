@@ -74,13 +74,17 @@ func newProxy(cfg Config) (*proxy, error) {
 	if cfg.AccessLogJSON {
 		lines = observe.NewAccessLog()
 	}
+
 	observer, err := observe.New(observe.Config{
-		Records: records, Log: cfg.Log, AccessLog: cfg.AccessLog, OTLP: cfg.OTLP, TracePercent: cfg.TracePercent,
-		OTLPCAFile: cfg.OTLPCAFile, Version: cfg.Release, Table: table, Gateway: cfg.Gateway, Lines: lines,
+		Records: records, Log: cfg.Log, AccessLog: cfg.AccessLog, OTLP: cfg.OTLP,
+		TracePercent: cfg.TracePercent,
+		OTLPCAFile:   cfg.OTLPCAFile, Version: cfg.Release, Table: table, Gateway: cfg.Gateway,
+		Lines: lines,
 	})
 	if err != nil {
 		return nil, err
 	}
+
 	budget := newBudget(&cfg, fileLimit(), heapLimit())
 	cfg.Limits.HTTP2Memory = budget.http2Memory
 	conns, err := newConnSet(budget)
@@ -88,6 +92,7 @@ func newProxy(cfg Config) (*proxy, error) {
 		observer.Close()
 		return nil, err
 	}
+
 	p := &proxy{
 		cfg: cfg, engines: defaultEngines, table: table, conns: conns,
 		observer: observer, records: records,
@@ -96,10 +101,14 @@ func newProxy(cfg Config) (*proxy, error) {
 	p.ctx, p.abort = context.WithCancel(context.Background())
 	p.gate, p.redirects = gate.New(cfg.OpenMaps, cfg.Log), p.table.Unbalanced(redirectPort)
 	p.dialer = &dialer{
-		table: p.table, redirects: p.redirects, timeout: cfg.Limits.ConnectTimeout, onward: cfg.DialOnward, conns: conns,
+		table: p.table, redirects: p.redirects, timeout: cfg.Limits.ConnectTimeout,
+		onward: cfg.DialOnward, conns: conns,
 	}
 	p.dialer.silence = silence.New(p.table, p.dialer.openProbe, cfg.Log)
-	p.dns = &dns.Proxy{Gate: p.gate, Dial: p.dialer.dialDNS, Log: cfg.Log, Records: records, MaxPending: budget.queries}
+	p.dns = &dns.Proxy{
+		Gate: p.gate, Dial: p.dialer.dialDNS, Log: cfg.Log, Records: records,
+		MaxPending: budget.queries,
+	}
 	p.filters = filter.New(p.ctx, filter.Config{
 		Table: p.table, Observer: observer, Dial: p.dialer.dial, Log: cfg.Log,
 		DialWithinShare: func(client state.Client, dial func() (net.Conn, error)) (net.Conn, error) {
@@ -109,9 +118,12 @@ func newProxy(cfg Config) (*proxy, error) {
 	if cfg.File == "" {
 		p.filters.Names.Outside = outsideOf(cfg.Agent)
 	}
+
 	p.unrouted, p.serverTLS = p.table.Unbalanced(unrouted), p.filters.ServerConfig()
 	p.keys = inspect.NewKeys(cfg.Log)
-	p.keyLoader = &keyLoader{keys: p.keys, gate: p.gate, user: cfg.KeysUser, agent: cfg.Agent, log: cfg.Log}
+	p.keyLoader = &keyLoader{
+		keys: p.keys, gate: p.gate, user: cfg.KeysUser, agent: cfg.Agent, log: cfg.Log,
+	}
 	p.feed = newFeed(p.table, p.applyRules, cfg.Log)
 	p.env = &exchange.Env{
 		Dial: p.dialer.dialWatched, Silence: p.dialer.silence,
@@ -120,7 +132,8 @@ func newProxy(cfg Config) (*proxy, error) {
 	p.acceptor = newAcceptor(cfg.Listeners, p.accept, p.drain, cfg.Log)
 	p.admin = &adminAPI{
 		version: cfg.Version, gateway: cfg.Gateway, started: time.Now(), filters: p.filters,
-		table: p.table, feed: p.feed, observer: observer, records: records, upstreams: &conns.upstreams,
+		table: p.table, feed: p.feed, observer: observer, records: records,
+		upstreams:   &conns.upstreams,
 		connections: conns.count.Load, drain: p.drain, aborted: p.ctx.Done(), accessLog: lines,
 		resources: p.resources, heapLimit: heapLimit(),
 	}
@@ -174,10 +187,12 @@ func (p *proxy) run(ctx context.Context) error {
 		return p.shutdown(left)
 	case <-p.feed.synced:
 	}
+
 	// Connections wait in the backlog until the first sync.
 	if p.cfg.Standalone {
 		work.Go(func() { p.listenToFrontends(working) })
 	}
+
 	p.acceptor.start()
 	select {
 	case err := <-failed:
@@ -186,6 +201,7 @@ func (p *proxy) run(ctx context.Context) error {
 		left = p.cfg.StopTime
 	case <-p.drain.started:
 	}
+
 	// SIGTERM also shortens a drain that is under way.
 	stopEarly := context.AfterFunc(ctx, func() { time.AfterFunc(p.cfg.StopTime, p.abort) })
 	defer stopEarly()

@@ -37,11 +37,13 @@ func readProxyHeader(client *exchange.Client) error {
 	if err != nil {
 		return err
 	}
+
 	rest, _ := r.Peek(r.Buffered())
 	client.Read = bytes.Clone(rest)
 	if header.Command.IsLocal() || header.TransportProtocol == proxyproto.UNSPEC {
 		return nil
 	}
+
 	source, _, ok := header.TCPAddrs()
 	if !ok {
 		return errors.New("the PROXY header does not describe a TCP connection")

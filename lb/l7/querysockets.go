@@ -80,12 +80,14 @@ func reconnect(socket *net.UDPConn, peer netip.AddrPort) error {
 	if err != nil {
 		return err
 	}
+
 	var to unix.Sockaddr
 	if a := peer.Addr(); a.Is4() {
 		to = &unix.SockaddrInet4{Addr: a.As4(), Port: int(peer.Port())}
 	} else {
 		to = &unix.SockaddrInet6{Addr: a.As16(), Port: int(peer.Port())}
 	}
+
 	closed := raw.Control(func(fd uintptr) {
 		// Whatever came after the last response may fill the buffer, or be an error.
 		if err = unix.Connect(int(fd), to); err == nil {

@@ -61,7 +61,8 @@ func (p *proxy) resetUnrouted(updates []state.Update) {
 func (p *proxy) rejectRestricted(client *exchange.Client, why string) {
 	p.observer.Begin(client.Port, exchange.TCP)
 	p.observer.End(&exchange.Record{
-		Protocol: exchange.TCP, Client: client, Port: client.Port, GRPC: -1, Began: time.Now(), Local: why,
+		Protocol: exchange.TCP, Client: client, Port: client.Port, GRPC: -1, Began: time.Now(),
+		Local: why,
 	})
 	reset(client.Conn)
 }

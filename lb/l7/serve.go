@@ -34,6 +34,8 @@ func (p *proxy) serveConn(c *connection) {
 	conn := c.client.Conn
 	p.conns.track(conn, c)
 	var next connState
+
+	// A panic ends only this connection. An idle one is parked, and needs no goroutine.
 	defer func() {
 		if cause := recover(); cause != nil {
 			p.cfg.Log.Error("closed a connection after a panic in the proxy",
@@ -54,6 +56,7 @@ func (p *proxy) serveConn(c *connection) {
 	if p.ctx.Err() != nil {
 		return
 	}
+
 	switch c.state {
 	case idleHTTP1:
 		next = p.serveHTTP(&c.client, p.engines.http1)
@@ -84,6 +87,7 @@ func (p *proxy) serveNew(c *connection) connState {
 	if p.isRedirected(client.Frontend) {
 		return p.serveRedirected(c)
 	}
+
 	known := p.await(func() (ok bool) {
 		client.Port, ok = p.table.Frontend(client.Frontend)
 		return ok
@@ -97,11 +101,15 @@ func (p *proxy) serveNew(c *connection) connState {
 		p.rejectRestricted(client, controlMissing)
 		return ended
 	}
+
 	if !p.cfg.Standalone {
 		// The datapath refuses connections to a port without backends, so it has
 		// learned of the first one before this proxy.
-		p.await(func() bool { return len(client.Port.Endpoints()) > 0 || p.filters.HasRoutes(client.Port) })
+		p.await(func() bool {
+			return len(client.Port.Endpoints()) > 0 || p.filters.HasRoutes(client.Port)
+		})
 	}
+
 	pass := p.gate.Service(client.Address)
 	pass.OfNode, client.Guard = p.identify(client), pass
 	return p.serveClient(client)
@@ -118,6 +126,7 @@ func (p *proxy) identify(client *exchange.Client) (isNode bool) {
 	if external && p.newPods.mayHave(self, a) {
 		external = !p.await(isPod)
 	}
+
 	client.Pod = p.table.Client(a)
 	if external {
 		client.Pod.Identity = self.WorldIdentity
@@ -143,6 +152,7 @@ func (p *proxy) await(ready func() bool) bool {
 	if ready() {
 		return true
 	}
+
 	ctx, cancel := context.WithTimeout(p.ctx, frontendWait)
 	defer cancel()
 	for {

@@ -17,6 +17,7 @@ func (s *shedder) tick() {
 	if s.heapLimit == 0 {
 		return
 	}
+
 	samples := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/gc/cycles/total:gc-cycles"}}
 	metrics.Read(samples)
 	live := samples[0].Value.Uint64()
@@ -24,10 +25,12 @@ func (s *shedder) tick() {
 	if live <= uint64(s.heapLimit) || cycle < s.nextCycle {
 		return
 	}
+
 	u := s.conns.sockets.Usage()
 	if u.HeaviestUsed <= u.Capacity/8 {
 		return
 	}
+
 	s.nextCycle = cycle + 2 // Buffers stay in their sync.Pool for one.
 	for i, c := range s.conns.activeClients() {
 		if i%4 == 0 && s.conns.sockets.Revoke(&c.slot, u.Heaviest) {

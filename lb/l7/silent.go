@@ -31,6 +31,7 @@ func (p *proxy) serveSilent(client *exchange.Client) connState {
 			p.refuse(client, err)
 			return ended
 		}
+
 		clientErr, serverErr := awaitFirstBytes(client, server)
 		switch clientSent := len(client.Read) > 0; {
 		case len(server.preread) > 0, !stillOpen(clientErr):

@@ -43,11 +43,13 @@ func sniff(begin []byte) wireProtocol {
 		}
 		return protoUnknown
 	}
+
 	for i, c := range begin {
+		inMethod := c == '-' || (c >= 'A' && c <= 'Z')
 		switch {
 		case c == ' ' && i > 0:
 			return sniffTarget(string(begin[:i]), begin[i+1:])
-		case i >= maxMethod, c != '-' && (c < 'A' || c > 'Z'):
+		case i >= maxMethod || !inMethod:
 			return protoOther
 		}
 	}
@@ -65,13 +67,14 @@ func sniffTarget(method string, rest []byte) wireProtocol {
 		return protoHTTP1
 	}
 	for _, scheme := range [...]string{"http://", "https://"} {
-		switch n := min(len(rest), len(scheme)); {
-		case !bytes.EqualFold(rest[:n], []byte(scheme[:n])):
-		case n < len(scheme):
-			return protoUnknown
-		default:
-			return protoHTTP1
+		n := min(len(rest), len(scheme))
+		if !bytes.EqualFold(rest[:n], []byte(scheme[:n])) {
+			continue
 		}
+		if n < len(scheme) {
+			return protoUnknown
+		}
+		return protoHTTP1
 	}
 	return protoOther
 }
@@ -108,6 +111,7 @@ func (p *proxy) serveClient(client *exchange.Client) connState {
 	if mustSpeakFirst(client) || (app == lb.AppUnknown && p.isRestricted(client)) {
 		app = lb.AppHTTP
 	}
+
 	switch app {
 	case lb.AppTCP:
 		p.forwardTCP(client, nil)
@@ -115,6 +119,7 @@ func (p *proxy) serveClient(client *exchange.Client) connState {
 	case lb.AppHTTP, lb.AppHTTP1, lb.AppHTTP2:
 		setDeadline(client.Conn, exchange.Pause)
 	default:
+		// In some protocols the server speaks first, so the client may never send.
 		setDeadline(client.Conn, serverFirstWait)
 	}
 	switch err := readMore(client); {
@@ -152,12 +157,14 @@ func (p *proxy) serveDetected(client *exchange.Client, server *server) connState
 		server.abandon()
 		return p.serveTLS(client)
 	}
+
 	app := client.Port.Route().App
 	proto := sniff(client.Read)
 	wait := p.cfg.Limits.HeaderTimeout
 	if proto == protoUnknown && mayBeTCP(client) {
 		wait = serverFirstWait // "PING" may be a whole message that awaits a reply.
 	}
+
 	setDeadline(client.Conn, wait)
 	for proto == protoUnknown {
 		if err := readMore(client); err != nil {
@@ -166,10 +173,12 @@ func (p *proxy) serveDetected(client *exchange.Client, server *server) connState
 		}
 		proto = sniff(client.Read)
 	}
+
 	client.Conn.SetReadDeadline(time.Time{})
 	if proto == protoHTTP1 && opaque(client.Read) && mayBeTCP(client) {
 		proto = protoOther
 	}
+
 	if serve := p.engines.choose(proto, app); serve != nil {
 		server.abandon()
 		if p.routeRewrites(client, proto == protoHTTP2) {
@@ -216,10 +225,12 @@ func firstBytes(conn net.Conn) (read []byte, err error) {
 	if !ok {
 		return readOnce(conn)
 	}
+
 	raw, err := sys.SyscallConn()
 	if err != nil {
 		return nil, err
 	}
+
 	var failed error
 	err = raw.Read(func(fd uintptr) bool {
 		buffer := sniffBuffers.Get().(*[sniffBytes]byte)

@@ -18,17 +18,20 @@ func (p *proxy) listenToFrontends(ctx context.Context) {
 				wanted[a] = true
 			}
 		}
+
 		if p.cfg.Gateway {
 			for _, a := range p.filters.Index.Addresses() {
 				wanted[a] = true
 			}
 		}
+
 		for a, l := range open {
 			if !wanted[a] {
 				p.acceptor.remove(l)
 				delete(open, a)
 			}
 		}
+
 		var retry <-chan time.Time
 		for a := range wanted {
 			if open[a] != nil {
@@ -45,6 +48,7 @@ func (p *proxy) listenToFrontends(ctx context.Context) {
 			}
 			open[a] = l
 		}
+
 		select {
 		case <-changed:
 		case <-retry:

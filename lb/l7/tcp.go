@@ -89,9 +89,11 @@ func (p *proxy) refuse(client *exchange.Client, err error) {
 	} else if errors.Is(err, exchange.ErrOverflow) {
 		why = overShare
 	}
+
 	p.observer.Begin(client.Port, exchange.TCP)
 	p.observer.End(&exchange.Record{
-		Protocol: exchange.TCP, Client: client, Port: client.Port, GRPC: -1, Began: time.Now(), Local: why,
+		Protocol: exchange.TCP, Client: client, Port: client.Port, GRPC: -1, Began: time.Now(),
+		Local: why,
 	})
 	p.cfg.Log.Debug("reset a connection because no backend was reachable",
 		"port", client.Port.Key(), "client", client.Address, "error", err)
@@ -110,6 +112,7 @@ func (p *proxy) forwardTCP(client *exchange.Client, s *server) {
 		p.rejectRestricted(client, notHTTP)
 		return
 	}
+
 	if s == nil {
 		var err error
 		if s, err = p.connect(client); err != nil {
@@ -152,6 +155,7 @@ func (p *proxy) copyTo(to, from net.Conn, before []byte) int64 {
 	if err == nil {
 		rest, err = p.copyStream(to, from)
 	}
+
 	half, ok := to.(interface{ CloseWrite() error })
 	if err == nil && ok {
 		err = half.CloseWrite()

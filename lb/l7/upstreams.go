@@ -64,12 +64,14 @@ func (u *upstreams) insert(conn net.Conn, e *balance.Endpoint, added upstream) {
 		u.sockets.Release(added.slot)
 		return
 	}
+
 	if e != nil {
 		if target := e.Target(); target.Cluster != "" {
 			added.port = e.Port()
 			added.node = nodeName{target.Cluster, target.Node}
 		}
 	}
+
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if len(u.list) >= u.pruneAt {
@@ -108,6 +110,7 @@ func (u *upstreams) reset(outages []state.Outage) []int {
 	for i, o := range outages {
 		index[nodeName{o.Cluster, o.Node}] = i
 	}
+
 	counts := make([]int, len(outages))
 	for _, c := range u.snapshot() {
 		i, dead := index[c.node]

@@ -100,7 +100,8 @@ func (c Change) rows() (n int) {
 func (c Change) Encode() ([]byte, error) {
 	value, err := json.Marshal(c)
 	if err == nil && len(value) > MaxRow {
-		err = fmt.Errorf("the configuration of %s takes %d bytes, and the limit is %d: split it", c.Key().ID, len(value), MaxRow)
+		err = fmt.Errorf("the configuration of %s takes %d bytes, and the limit is %d: split it",
+			c.Key().ID, len(value), MaxRow)
 	}
 	return value, err
 }

@@ -44,6 +44,7 @@ func (r *Route) AuthenticatedPorts() []ServicePort {
 			return ports
 		}
 	}
+
 	if slices.ContainsFunc(r.Rules, func(rule Rule) bool { return rule.Closed != nil && rule.Closed.Guards }) {
 		return ports
 	}

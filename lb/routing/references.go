@@ -85,5 +85,7 @@ func (r *Route) Restricts() bool {
 			return true
 		}
 	}
-	return slices.ContainsFunc(r.Rules, func(rule Rule) bool { return rule.Closed != nil && rule.Closed.Guards })
+	return slices.ContainsFunc(r.Rules, func(rule Rule) bool {
+		return rule.Closed != nil && rule.Closed.Guards
+	})
 }

@@ -23,6 +23,7 @@ func (r *Route) ClosedBecause() (reason string) {
 			return f.Respond.Closed
 		}
 	}
+
 	for _, rule := range r.Rules {
 		if rule.Closed == nil {
 			return ""

@@ -39,7 +39,9 @@ func (f *Filter) SetsIdentity(header string) bool {
 	case f.BasicAuth != nil:
 		return same(f.BasicAuth.UserHeader)
 	case f.JWT != nil:
-		return slices.ContainsFunc(f.JWT.Providers, func(p JWTProvider) bool { return p.ClaimHeaders[header] != "" })
+		return slices.ContainsFunc(f.JWT.Providers, func(p JWTProvider) bool {
+			return p.ClaimHeaders[header] != ""
+		})
 	case f.Auth != nil:
 		return slices.ContainsFunc(f.Auth.ResponseHeaders, same) ||
 			slices.ContainsFunc(f.Auth.RenamedHeaders, func(h Header) bool { return same(h.Name) })

@@ -47,6 +47,7 @@ func secretsOf(filters iter.Seq[*Filter], backends iter.Seq[*Backend]) (keys []K
 			add(Passwords, f.BasicAuth.Users)
 		}
 	}
+
 	for b := range backends {
 		if b.TLS != nil {
 			add(Certificates, b.TLS.ClientCertificate)

@@ -60,7 +60,9 @@ func (r *Route) settingsOfRule(rule *Rule) []lb.ControlSetting {
 	all := r.settingsOf(rule.Filters)
 	for _, backend := range rule.Backends {
 		for _, setting := range r.settingsOf(backend.Filters) {
-			lacks := func(other Backend) bool { return !hasSetting(r.settingsOf(other.Filters), setting) }
+			lacks := func(other Backend) bool {
+				return !hasSetting(r.settingsOf(other.Filters), setting)
+			}
 			if slices.ContainsFunc(rule.Backends, lacks) {
 				setting.Requests = "some of "
 			}
@@ -71,12 +73,16 @@ func (r *Route) settingsOfRule(rule *Rule) []lb.ControlSetting {
 }
 
 func hasSetting(all []lb.ControlSetting, setting lb.ControlSetting) bool {
-	return slices.ContainsFunc(all, func(other lb.ControlSetting) bool { return reflect.DeepEqual(other, setting) })
+	return slices.ContainsFunc(all, func(other lb.ControlSetting) bool {
+		return reflect.DeepEqual(other, setting)
+	})
 }
 
 // mayOverride reports whether one rule's paths may lie within another's.
 func mayOverride(inner, outer []Match) bool {
-	isLiteral := func(m Match) bool { return m.PathType == Exact || m.PathType == Prefix || m.PathType == StringPrefix }
+	isLiteral := func(m Match) bool {
+		return m.PathType == Exact || m.PathType == Prefix || m.PathType == StringPrefix
+	}
 	for _, in := range inner {
 		for _, out := range outer {
 			if !isLiteral(in) || !isLiteral(out) || strings.HasPrefix(in.Path, out.Path) {
@@ -166,7 +172,9 @@ func (l *RateLimit) bounds() []lb.ControlBounds {
 }
 
 func (l *ConnectionLimit) bounds() []lb.ControlBounds {
-	b := lb.ControlBounds{Max: map[string]float64{}, CIDRs: map[string][]netip.Prefix{"exempt": l.Exempt}}
+	b := lb.ControlBounds{
+		Max: map[string]float64{}, CIDRs: map[string][]netip.Prefix{"exempt": l.Exempt},
+	}
 	if l.Connections > 0 {
 		b.Max["connections"] = float64(l.Connections)
 	}

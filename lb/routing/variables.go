@@ -22,6 +22,7 @@ func Expand(text string, value func(name string) string) string {
 	if !strings.Contains(text, "$") {
 		return text
 	}
+
 	var out strings.Builder
 	for {
 		before, rest, found := strings.Cut(text, "$")

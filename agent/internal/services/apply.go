@@ -47,6 +47,7 @@ func (p *plan) add(ctx context.Context, wanted manifest.Declaration) error {
 	if err != nil && !errors.Is(err, kvstore.ErrNotFound) {
 		return err
 	}
+
 	old, oldErr := lb.DecodeService(key, entry.Value)
 	exists := err == nil && oldErr == nil // an unreadable entry is overwritten
 	if service.ClusterIPs, err = p.addresses(ctx, wanted, old.ClusterIPs); err != nil {
@@ -57,6 +58,7 @@ func (p *plan) add(ctx context.Context, wanted manifest.Declaration) error {
 	for _, ip := range service.ClusterIPs {
 		result.ClusterIPs = append(result.ClusterIPs, ip.String())
 	}
+
 	value := lb.EncodeService(p.withControls(service, old))
 	switch {
 	case exists && string(value) == string(entry.Value):
@@ -65,7 +67,9 @@ func (p *plan) add(ctx context.Context, wanted manifest.Declaration) error {
 		result.Action = "configured"
 	}
 	p.results = append(p.results, result)
-	if cond := (kvstore.Condition{Key: key, Revision: entry.Revision}); result.Action == "unchanged" {
+
+	cond := kvstore.Condition{Key: key, Revision: entry.Revision}
+	if result.Action == "unchanged" {
 		p.unchanged = append(p.unchanged, cond)
 	} else {
 		p.conds = append(p.conds, cond)
@@ -95,7 +99,9 @@ func (p *plan) withControls(service, old lb.Service) lb.Service {
 // the requested address, else its previous one, else a free one from the
 // cluster's CIDR. It plans their reservations, and the release of the service's
 // other addresses.
-func (p *plan) addresses(ctx context.Context, wanted manifest.Declaration, previous []netip.Addr) ([]netip.Addr, error) {
+func (p *plan) addresses(
+	ctx context.Context, wanted manifest.Declaration, previous []netip.Addr,
+) ([]netip.Addr, error) {
 	if wanted.Headless { // Only the derived Service of a host's export is.
 		err := p.loadReservations(ctx)
 		p.release(wanted.Name, nil)
@@ -110,10 +116,12 @@ func (p *plan) addresses(ctx context.Context, wanted manifest.Declaration, previ
 			request.Families = nil
 		}
 	}
+
 	families, err := request.Resolve(p.Cluster.ServiceCIDRs)
 	if err != nil {
 		return nil, api.Invalid("service %s: %w", wanted.Name, err)
 	}
+
 	ips := make([]netip.Addr, len(families))
 	for i, family := range families {
 		of := func(ip netip.Addr) bool { return lb.FamilyOf(ip) == family }
@@ -123,12 +131,14 @@ func (p *plan) addresses(ctx context.Context, wanted manifest.Declaration, previ
 			ips[i] = previous[j]
 		}
 	}
+
 	if slices.Equal(ips, previous) {
 		return ips, nil
 	}
 	if err := p.loadReservations(ctx); err != nil {
 		return nil, err
 	}
+
 	for i, ip := range ips {
 		if ip.IsValid() && slices.Contains(previous, ip) {
 			continue
@@ -150,9 +160,12 @@ func (p *plan) reserve(service lb.Service, family lb.Family, ip netip.Addr) (net
 	} else {
 		ip, err = p.allocate(service, family)
 	}
+
 	if err != nil {
 		return ip, err
 	}
+
+	// The condition fails the transaction if another node reserves the IP first.
 	key := reservationKey(service.Cluster, ip)
 	p.conds = append(p.conds, kvstore.Condition{Key: key, Revision: p.used[ip].revision})
 	p.ops = append(p.ops, kvstore.Op{Kind: kvstore.OpPut, Key: key, Value: []byte(service.Name.String())})
@@ -163,7 +176,9 @@ func (p *plan) reserve(service lb.Service, family lb.Family, ip netip.Addr) (net
 // allocate returns a free address from the cluster's CIDR for a family, which
 // must exist.
 func (p *plan) allocate(service lb.Service, family lb.Family) (netip.Addr, error) {
-	i := slices.IndexFunc(p.Cluster.ServiceCIDRs, func(r netip.Prefix) bool { return lb.FamilyOf(r.Addr()) == family })
+	i := slices.IndexFunc(p.Cluster.ServiceCIDRs, func(r netip.Prefix) bool {
+		return lb.FamilyOf(r.Addr()) == family
+	})
 	ip, err := lb.AllocateClusterIP(p.Cluster.ServiceCIDRs[i], service.Name, func(ip netip.Addr) bool {
 		_, taken := p.used[ip]
 		return taken || p.Guard(p.Cluster.Name, ip) != ""
@@ -206,17 +221,20 @@ func (p *plan) loadReservations(ctx context.Context) error {
 	if p.used != nil {
 		return nil
 	}
+
 	prefix := reservationPrefix(p.Cluster.Name)
 	entries, err := p.Store.List(ctx, prefix)
 	if err != nil {
 		return err
 	}
+
 	p.used = map[netip.Addr]reservation{}
 	for row := range p.Tables.Services.Prefix(p.Tables.DB.ReadTxn(), p.Tables.Services.ByKey(p.Cluster.Name+"/")) {
 		for _, ip := range row.Object.ClusterIPs {
 			p.used[ip] = reservation{owner: row.Object.Name.String(), tablesOnly: true}
 		}
 	}
+
 	for _, entry := range entries {
 		if ip, err := netip.ParseAddr(strings.TrimPrefix(entry.Key, prefix)); err == nil {
 			p.used[ip] = reservation{owner: string(entry.Value), revision: entry.Revision}

@@ -44,8 +44,9 @@ type clusterState struct {
 func newClusterState(tables *table.Tables, self string, mark func(lb.Name)) *clusterState {
 	return &clusterState{
 		peers: map[string]uint8{}, drained: map[string]bool{}, released: make(chan struct{}, 1),
-		tables: tables, self: self, mark: mark, rtts: map[string]time.Duration{}, imports: map[string]scope.Namespaces{},
-		byPeer: map[lb.Name]struct{}{}, byRTT: map[lb.Name]struct{}{},
+		tables: tables, self: self, mark: mark, rtts: map[string]time.Duration{},
+		imports: map[string]scope.Namespaces{},
+		byPeer:  map[lb.Name]struct{}{}, byRTT: map[lb.Name]struct{}{},
 	}
 }
 

@@ -69,6 +69,7 @@ func (s *Declarer) applyAll(ctx context.Context, manifests []byte) ([]api.Servic
 	if err != nil {
 		return nil, api.Invalid("%w", err)
 	}
+
 	for i := range wanted {
 		wanted[i].Cluster, wanted[i].ClusterID = s.Cluster.Name, uint8(s.Cluster.ID)
 		now := boundary.Snapshot{Tables: s.Tables, Read: s.Tables.DB.ReadTxn()}
@@ -76,6 +77,7 @@ func (s *Declarer) applyAll(ctx context.Context, manifests []byte) ([]api.Servic
 			return nil, api.Conflict("%w", err)
 		}
 	}
+
 	for range applyAttempts {
 		var results []api.ServiceResult
 		if results, err = s.tryApply(ctx, wanted); err == nil {
@@ -109,13 +111,16 @@ func (s *Declarer) addMistakes(results []api.ServiceResult, applied []manifest.D
 
 // tryApply writes the services together with the reservations of their
 // addresses, if none has changed meanwhile.
-func (s *Declarer) tryApply(ctx context.Context, wanted []manifest.Declaration) ([]api.ServiceResult, error) {
+func (s *Declarer) tryApply(
+	ctx context.Context, wanted []manifest.Declaration,
+) ([]api.ServiceResult, error) {
 	p := &plan{Declarer: s}
 	for _, service := range wanted {
 		if err := p.add(ctx, service); err != nil {
 			return nil, err
 		}
 	}
+
 	switch {
 	case len(p.ops) > maxApplyOps:
 		return nil, api.Invalid(
@@ -125,6 +130,7 @@ func (s *Declarer) tryApply(ctx context.Context, wanted []manifest.Declaration) 
 	case len(p.ops) == 0:
 		return p.results, nil
 	}
+
 	// Conditions have the same limit. An unchanged service can do without one: a
 	// concurrent change to it then counts as the later one.
 	conds := append(p.conds, p.unchanged...)
@@ -156,10 +162,12 @@ func (s *Declarer) tryDelete(ctx context.Context, name lb.Name) error {
 	if err != nil {
 		return err
 	}
+
 	p := &plan{Declarer: s}
 	if err := p.loadReservations(ctx); err != nil {
 		return err
 	}
+
 	p.conds = []kvstore.Condition{{Key: key, Revision: entry.Revision}}
 	p.ops = []kvstore.Op{{Kind: kvstore.OpDelete, Key: key}}
 	p.release(name, nil)

@@ -71,34 +71,43 @@ type Deriver struct {
 
 // New returns a Deriver for a node. guard rejects addresses that services must
 // not use, and refusals records the rejections.
-func New(tables *table.Tables, node identity.Node, guard lb.Guard, refusals *table.Refusals) *Deriver {
+func New(
+	tables *table.Tables, node identity.Node, guard lb.Guard, refusals *table.Refusals,
+) *Deriver {
 	b := &Deriver{
 		tables: tables, node: node, guard: guard,
-		recheck: make(chan struct{}, 1), recheckAddrs: make(chan struct{}, 1), recheckBounded: make(chan struct{}, 1),
-		dirty: map[lb.Name]struct{}{}, uses: newPortUses(), udp: newUDPGateways(), steering: newSteering(tables),
-		drained: make(chan struct{}, 1),
+		recheck: make(chan struct{}, 1), recheckAddrs: make(chan struct{}, 1),
+		recheckBounded: make(chan struct{}, 1),
+		dirty:          map[lb.Name]struct{}{}, uses: newPortUses(), udp: newUDPGateways(),
+		steering: newSteering(tables),
+		drained:  make(chan struct{}, 1),
 	}
 	b.clusters = newClusterState(tables, node.Cluster, func(name lb.Name) { b.dirty[name] = struct{}{} })
 	b.frontends = &frontendWriter{
-		tables: tables, node: &b.node, refusals: refusals, rejected: map[lb.Name]map[rejectionID]struct{}{},
-		claims: map[lb.FrontendKey][]lb.Frontend{}, claimed: map[lb.Name][]lb.FrontendKey{},
+		tables: tables, node: &b.node, refusals: refusals,
+		rejected: map[lb.Name]map[rejectionID]struct{}{},
+		claims:   map[lb.FrontendKey][]lb.Frontend{}, claimed: map[lb.Name][]lb.FrontendKey{},
 	}
 	b.targets = &targetWriter{
 		tables: tables, node: &b.node, clusters: b.clusters, udp: b.udp, steering: b.steering,
-		tiers: map[lb.PortKey]*tierCounts{}, hints: map[lb.PortKey]*lb.HintCount{}, near: map[lb.PortKey]lb.Near{},
+		tiers: map[lb.PortKey]*tierCounts{}, hints: map[lb.PortKey]*lb.HintCount{},
+		near:         map[lb.PortKey]lb.Near{},
 		hintsChanged: map[lb.Name]struct{}{}, down: map[identity.NodeName]struct{}{},
 	}
 	b.views = &viewer{
-		tables: tables, node: &b.node, clusters: b.clusters, uses: b.uses, near: b.targets.near, steering: b.steering,
+		tables: tables, node: &b.node, clusters: b.clusters, uses: b.uses, near: b.targets.near,
+		steering:   b.steering,
 		localities: map[identity.NodeName]identity.Locality{},
 	}
 	b.views.labels = newClusterLabels()
 	b.views.addresses.Store(&[]netip.Addr{node.Address})
 	b.udpRows = &udpWriter{
-		tables: tables, node: &b.node, udp: b.udp, views: b.views, frontends: b.frontends, targets: b.targets,
+		tables: tables, node: &b.node, udp: b.udp, views: b.views, frontends: b.frontends,
+		targets: b.targets,
 	}
 	b.redirects = &localRedirects{
-		tables: tables, node: &b.node, guard: guard, views: b.views, frontends: b.frontends, targets: b.targets,
+		tables: tables, node: &b.node, guard: guard, views: b.views, frontends: b.frontends,
+		targets: b.targets,
 		changed: make(chan struct{}, 1),
 	}
 	b.follow = b.inputs()
@@ -254,15 +263,19 @@ func (b *Deriver) RunOnly(ctx context.Context, name lb.Name) error {
 // nor derived by this step, if RecheckAddresses was called. It uses the inputs'
 // snapshot, because txn may have a newer service, whose frontends must not come
 // before its targets.
-func (b *Deriver) recheckFrontends(read statedb.ReadTxn, txn statedb.WriteTxn, derived []lb.Name) error {
+func (b *Deriver) recheckFrontends(
+	read statedb.ReadTxn, txn statedb.WriteTxn, derived []lb.Name,
+) error {
 	if !b.addrsDirty {
 		return nil
 	}
+
 	b.addrsDirty = false
 	done := maps.Clone(b.dirty)
 	for _, name := range derived {
 		done[name] = struct{}{}
 	}
+
 	for service := range b.tables.Services.Objects(read) {
 		if _, ok := done[service.Name]; ok || b.stillAllowed(service) {
 			continue
@@ -289,7 +302,9 @@ func compareNames(a, b lb.Name) int {
 
 // nodesOf appends a cluster's nodes, and the unnamed node that stands for
 // backends without one.
-func (b *Deriver) nodesOf(read statedb.ReadTxn, cluster string, nodes []identity.NodeName) []identity.NodeName {
+func (b *Deriver) nodesOf(
+	read statedb.ReadTxn, cluster string, nodes []identity.NodeName,
+) []identity.NodeName {
 	nodes = append(nodes, identity.NodeName{Cluster: cluster})
 	for row := range b.tables.Nodes.Prefix(read, b.tables.Nodes.ByKey(cluster+"/")) {
 		nodes = append(nodes, row.Object.NodeName())
@@ -319,12 +334,15 @@ func (b *Deriver) syncService(txn statedb.WriteTxn, name lb.Name) error {
 
 // syncServiceFrom reads the service's current targets from before, which must have
 // the same as txn. A scan of txn would flush its buffered writes.
-func (b *Deriver) syncServiceFrom(before statedb.ReadTxn, txn statedb.WriteTxn, name lb.Name) error {
+func (b *Deriver) syncServiceFrom(
+	before statedb.ReadTxn, txn statedb.WriteTxn, name lb.Name,
+) error {
 	t := b.tables
 	view := b.views.fullView(txn, name)
 	if err := b.syncFrontendsAndRoutes(txn, name, view); err != nil {
 		return err
 	}
+
 	view.Proxied = b.views.proxied.portsOf(name) // It may have adopted some.
 	backends := slices.AppendSeq(b.backlog.backends[:0], t.EachBackendFrom(txn, "", name))
 	have := t.TargetsOf(before, name)
@@ -339,7 +357,9 @@ func (b *Deriver) syncServiceFrom(before statedb.ReadTxn, txn statedb.WriteTxn, 
 
 // syncFrontendsAndRoutes updates the rows that lead to a service's targets:
 // frontends, routed ports and routes.
-func (b *Deriver) syncFrontendsAndRoutes(txn statedb.WriteTxn, name lb.Name, view lb.ServiceView) error {
+func (b *Deriver) syncFrontendsAndRoutes(
+	txn statedb.WriteTxn, name lb.Name, view lb.ServiceView,
+) error {
 	withIPs, guard := b.withSyntheticIP(txn, name, view)
 	b.views.proxied.adopt(&withIPs)
 	resolved := lb.Resolve(withIPs, guard)
@@ -350,6 +370,7 @@ func (b *Deriver) syncFrontendsAndRoutes(txn statedb.WriteTxn, name lb.Name, vie
 	if b.shadowL7.Load() {
 		resolved.Frontends = withShadows(resolved.Frontends)
 	}
+
 	b.views.proxied.record(name, resolved.Frontends)
 	standBy(b.handover.Load(), &view, resolved.Frontends)
 	if err := b.frontends.syncFrontends(txn, name, resolved); err != nil {

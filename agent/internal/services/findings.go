@@ -109,15 +109,18 @@ func (f *Findings) update(read statedb.ReadTxn, name lb.Name, now time.Time) {
 	resolved := lb.Resolve(view, nil) // no guard: node-specific problems are in each node's status
 	for i, r := range resolved.Refused {
 		if real := f.Tables.RealAddress(read, r.Cluster, r.Address); real.IsValid() {
-			resolved.Refused[i].Reason += fmt.Sprintf(" (%s is the alias of %s's %s)", r.Address, r.Cluster, real)
+			resolved.Refused[i].Reason += fmt.Sprintf(" (%s is the alias of %s's %s)",
+				r.Address, r.Cluster, real)
 		}
 	}
+
 	var problems []string
 	for _, p := range resolved.Problems {
 		if p.Cluster == view.Self {
 			problems = append(problems, p.Reason)
 		}
 	}
+
 	mistakes := MistakeFinder(f.Tables, read, identity.NodeName{Cluster: view.Self, Node: view.Node})(view.Declared)
 	messages := map[string]string{
 		servicerow.ReasonMisconfigured:    strings.Join(messagesOf(mistakes), "; "),
@@ -130,12 +133,14 @@ func (f *Findings) update(read statedb.ReadTxn, name lb.Name, now time.Time) {
 			messages[servicerow.ReasonConflict], messages[servicerow.ReasonUnsupported] = "", ""
 		}
 	}
+
 	declared := slices.ContainsFunc(view.Declared, func(s lb.Service) bool {
 		return s.Cluster == view.Self && s.Global
 	})
 	if !declared {
 		delete(f.outages, name)
 	}
+
 	for reason, message := range messages {
 		old := f.active[name][reason]
 		switch {

@@ -39,11 +39,16 @@ type rejectionID struct{ cluster, key string }
 
 // syncFrontends updates a service's frontends. If several services claim an
 // address, lb.Elect chooses one, and another takes over when that one is gone.
-func (w *frontendWriter) syncFrontends(txn statedb.WriteTxn, name lb.Name, resolved lb.Resolution) error {
+func (w *frontendWriter) syncFrontends(
+	txn statedb.WriteTxn, name lb.Name, resolved lb.Resolution,
+) error {
 	for r := range w.rejected[name] {
 		w.refusals.Clear(r.cluster, r.key)
 	}
 	delete(w.rejected, name)
+
+	// Withdraw the old claims and make the new ones before any election, so that a
+	// frontend that stays is never deleted in between.
 	touched := map[lb.FrontendKey]struct{}{}
 	for _, key := range w.claimed[name] {
 		w.unclaim(key, name)
@@ -54,11 +59,13 @@ func (w *frontendWriter) syncFrontends(txn statedb.WriteTxn, name lb.Name, resol
 	for _, r := range resolved.Refused {
 		w.rejectFrontend(name, r)
 	}
+
 	for _, frontend := range resolved.Frontends {
 		key := frontend.FrontendKey
 		if key.Protocol == l4.TCP && slices.Contains(w.reserved, netip.AddrPortFrom(key.Address, key.Port)) {
 			w.rejectFrontend(name, lb.Refusal{
-				Frontend: frontend, Reason: "the agent reserves this port on the node's IP; use another port",
+				Frontend: frontend,
+				Reason:   "the agent reserves this port on the node's IP; use another port",
 			})
 			continue
 		}
@@ -67,6 +74,7 @@ func (w *frontendWriter) syncFrontends(txn statedb.WriteTxn, name lb.Name, resol
 		w.claimed[name] = append(w.claimed[name], key)
 		touched[key] = struct{}{}
 	}
+
 	for key := range touched {
 		if err := w.elect(txn, key); err != nil {
 			return err
@@ -76,11 +84,15 @@ func (w *frontendWriter) syncFrontends(txn statedb.WriteTxn, name lb.Name, resol
 }
 
 func (w *frontendWriter) unclaim(key lb.FrontendKey, name lb.Name) {
-	w.claims[key] = slices.DeleteFunc(w.claims[key], func(f lb.Frontend) bool { return f.ServicePort.Service == name })
+	w.claims[key] = slices.DeleteFunc(w.claims[key], func(f lb.Frontend) bool {
+		return f.ServicePort.Service == name
+	})
 }
 
 // syncRoutes updates the L7 routes of a service's ports.
-func (w *frontendWriter) syncRoutes(txn statedb.WriteTxn, name lb.Name, resolved lb.Resolution) error {
+func (w *frontendWriter) syncRoutes(
+	txn statedb.WriteTxn, name lb.Name, resolved lb.Resolution,
+) error {
 	t := w.tables
 	want := map[string]struct{}{}
 	for _, route := range resolved.Routes {
@@ -89,6 +101,7 @@ func (w *frontendWriter) syncRoutes(txn statedb.WriteTxn, name lb.Name, resolved
 			return err
 		}
 	}
+
 	for _, row := range t.RoutesOf(txn, name) {
 		if _, ok := want[t.Routes.Key(row.Object)]; ok {
 			continue
@@ -97,6 +110,7 @@ func (w *frontendWriter) syncRoutes(txn statedb.WriteTxn, name lb.Name, resolved
 			return err
 		}
 	}
+
 	for _, problem := range resolved.Problems {
 		w.recordRejection(name, problem.Cluster, problem.What+" of service "+name.String(), problem.Reason)
 	}
@@ -111,11 +125,13 @@ func (w *frontendWriter) elect(txn statedb.WriteTxn, key lb.FrontendKey) error {
 		delete(w.claims, key)
 		return table.Remove(txn, w.tables.Frontends, table.FrontendKey(lb.Frontend{FrontendKey: key}))
 	}
+
 	winner, losers := lb.Elect(w.node.Cluster, w.claims[key])
 	if rejected := w.rejected[winner.ServicePort.Service]; len(rejected) > 0 {
 		w.refusals.Clear(winner.Cluster, rejectionKey(winner))
 		delete(rejected, rejectionID{winner.Cluster, rejectionKey(winner)})
 	}
+
 	for _, r := range losers {
 		w.rejectFrontend(r.ServicePort.Service, r)
 	}
@@ -142,13 +158,16 @@ func rejectionKey(f lb.Frontend) string {
 }
 
 // syncRoutedPorts writes a service's rows of the routed-ports table.
-func (w *frontendWriter) syncRoutedPorts(txn statedb.WriteTxn, name lb.Name, want []lb.RoutedPort) error {
+func (w *frontendWriter) syncRoutedPorts(
+	txn statedb.WriteTxn, name lb.Name, want []lb.RoutedPort,
+) error {
 	t := w.tables
 	for _, port := range want {
 		if _, err := table.Put(txn, t.RoutedPorts, port, table.Equal); err != nil {
 			return err
 		}
 	}
+
 	for _, have := range t.RoutedPortsOf(txn, name) {
 		if slices.ContainsFunc(want, func(p lb.RoutedPort) bool { return p.Port == have.Port }) {
 			continue

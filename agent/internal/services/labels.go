@@ -56,6 +56,7 @@ func (b *Deriver) relabel(cluster string) {
 	} else {
 		delete(l.effective, cluster)
 	}
+
 	if l.effective[cluster] != before {
 		b.views.sharedLabels.Store(new(maps.Clone(l.effective)))
 		for name := range b.clusters.byPeer {

@@ -12,7 +12,9 @@ import (
 
 // MistakeFinder returns [lb.Mistakes] for the Services of one snapshot. It reads the
 // clusters' labels only once, and only if a Service needs them.
-func MistakeFinder(t *table.Tables, read statedb.ReadTxn, self identity.NodeName) func([]lb.Service) []lb.Mistake {
+func MistakeFinder(
+	t *table.Tables, read statedb.ReadTxn, self identity.NodeName,
+) func([]lb.Service) []lb.Mistake {
 	labels := sync.OnceValue(func() lb.Surroundings {
 		s := lb.Surroundings{Labels: lb.Fleet{}, Trusted: table.TrustedLabels(t, read, self)}
 		for cluster, trusted := range s.Trusted {

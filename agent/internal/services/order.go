@@ -19,6 +19,7 @@ func (w TargetsFirst) Update(ctx context.Context, f lb.Frontend) error {
 	if f.Restricted {
 		return nil // It has no backends in the kernel, and waiting would keep it open.
 	}
+
 	t := w.Tables
 	for {
 		answers := t.Targets.Answers()
@@ -34,9 +35,11 @@ func (w TargetsFirst) Update(ctx context.Context, f lb.Frontend) error {
 				waits = true
 			}
 		}
+
 		if !waits {
 			return nil
 		}
+
 		select {
 		case <-answers:
 		case <-ctx.Done():
@@ -47,7 +50,9 @@ func (w TargetsFirst) Update(ctx context.Context, f lb.Frontend) error {
 
 func (TargetsFirst) Delete(context.Context, lb.Frontend) error { return nil }
 
-func (TargetsFirst) Prune(context.Context, iter.Seq[lb.Frontend], func(identity.ClusterID) bool) error {
+func (TargetsFirst) Prune(
+	context.Context, iter.Seq[lb.Frontend], func(identity.ClusterID) bool,
+) error {
 	return nil
 }
 
@@ -77,6 +82,7 @@ func (w FrontendsFirst) Delete(ctx context.Context, t lb.Target) error {
 	if t.Port.Near == lb.Anywhere {
 		return nil
 	}
+
 	for _, row := range frontends {
 		if err := w.repoint(ctx, row, t.Port); err != nil {
 			return err
@@ -88,10 +94,13 @@ func (w FrontendsFirst) Delete(ctx context.Context, t lb.Target) error {
 // repoint applies a frontend that no longer leads to the port from. The frontend's
 // own reconciler may do the same, or have a newer row by now, so repoint
 // repeats until it has applied the newest.
-func (w FrontendsFirst) repoint(ctx context.Context, row *table.Row[lb.Frontend], from lb.PortKey) error {
+func (w FrontendsFirst) repoint(
+	ctx context.Context, row *table.Row[lb.Frontend], from lb.PortKey,
+) error {
 	if row.Object.ServicePort == from || !w.Frontends.LeadsTo(row.Object.FrontendKey, from) {
 		return nil
 	}
+
 	frontends := w.Tables.Frontends
 	for {
 		if err := w.Frontends.Update(ctx, row.Object); err != nil {
@@ -108,6 +117,8 @@ func (w FrontendsFirst) repoint(ctx context.Context, row *table.Row[lb.Frontend]
 	}
 }
 
-func (FrontendsFirst) Prune(context.Context, iter.Seq[lb.Target], func(identity.ClusterID) bool) error {
+func (FrontendsFirst) Prune(
+	context.Context, iter.Seq[lb.Target], func(identity.ClusterID) bool,
+) error {
 	return nil
 }

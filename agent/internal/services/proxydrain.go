@@ -58,7 +58,8 @@ func (b *Deriver) DrainProxiedPorts(
 	inherited []netip.AddrPort, inUse func([]netip.AddrPort) (map[netip.AddrPort]bool, error),
 ) (task func(context.Context)) {
 	d := &proxyDrains{
-		services: map[lb.Name]*proxiedService{}, inherited: map[netip.AddrPort]bool{}, changed: b.drained,
+		services: map[lb.Name]*proxiedService{}, inherited: map[netip.AddrPort]bool{},
+		changed:  b.drained,
 		draining: map[lb.Name]*proxiedService{}, idle: map[lb.Name]*proxiedService{},
 	}
 	for _, address := range inherited {
@@ -143,7 +144,9 @@ func (d *proxyDrains) set(name lb.Name, now *proxiedService) {
 }
 
 // findIdle reports the draining services that have no connections to the Deriver.
-func (d *proxyDrains) findIdle(t *table.Tables, inUse func([]netip.AddrPort) (map[netip.AddrPort]bool, error)) {
+func (d *proxyDrains) findIdle(
+	t *table.Tables, inUse func([]netip.AddrPort) (map[netip.AddrPort]bool, error),
+) {
 	d.mu.Lock()
 	candidates := maps.Clone(d.draining)
 	d.mu.Unlock()
@@ -157,6 +160,7 @@ func (d *proxyDrains) findIdle(t *table.Tables, inUse func([]netip.AddrPort) (ma
 		}
 		addresses = append(addresses, s.addresses()...)
 	}
+
 	if len(addresses) == 0 {
 		return
 	}
@@ -169,6 +173,7 @@ func (d *proxyDrains) findIdle(t *table.Tables, inUse func([]netip.AddrPort) (ma
 
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
 	for name, s := range candidates {
 		busy := slices.ContainsFunc(s.addresses(), func(a netip.AddrPort) bool { return used[a] })
 		if !busy && d.draining[name] == s {
@@ -212,7 +217,9 @@ func (d *proxyDrains) endIdle(dirty map[lb.Name]struct{}) {
 
 	for name, s := range idle {
 		remaining := slices.DeleteFunc(slices.Clone(s.ports), func(port uint16) bool {
-			return slices.ContainsFunc(s.draining, func(key lb.FrontendKey) bool { return key.Port == port })
+			return slices.ContainsFunc(s.draining, func(key lb.FrontendKey) bool {
+				return key.Port == port
+			})
 		})
 		d.set(name, &proxiedService{ports: remaining})
 		dirty[name] = struct{}{}

@@ -44,6 +44,7 @@ func (l *localRedirects) syncRedirects(txn statedb.WriteTxn) error {
 	if wanted == nil {
 		return nil
 	}
+
 	gone := l.derived
 	l.derived = map[lb.Name]struct{}{}
 	for i := range *wanted {
@@ -65,6 +66,7 @@ func (l *localRedirects) syncRedirects(txn statedb.WriteTxn) error {
 				invalid.Error())
 		}
 	}
+
 	for name := range gone {
 		if err := l.putRedirect(txn, name, nil, nil); err != nil {
 			return err
@@ -75,15 +77,19 @@ func (l *localRedirects) syncRedirects(txn statedb.WriteTxn) error {
 
 // resolveRedirect keeps an addressMatcher away from the mesh's own addresses, where
 // one namespace could take another's traffic.
-func (l *localRedirects) resolveRedirect(txn statedb.ReadTxn, r *lb.LocalRedirect) ([]lb.Frontend, []lb.Target, error) {
+func (l *localRedirects) resolveRedirect(
+	txn statedb.ReadTxn, r *lb.LocalRedirect,
+) ([]lb.Frontend, []lb.Target, error) {
 	if !r.Address.IsValid() {
 		name := lb.Name{Namespace: r.Policy.Namespace, Name: r.Service}
 		return r.Resolve(l.views.sharedView(txn, name).Of(l.node.Cluster))
 	}
+
 	for service := range l.tables.ServicesAt(txn, r.Address) {
 		return nil, nil, fmt.Errorf("address %s belongs to Service %s: use a serviceMatcher in its namespace",
 			r.Address, service.Name)
 	}
+
 	if l.guard != nil {
 		if reason := l.guard(l.node.Cluster, r.Address); reason != "" {
 			return nil, nil, fmt.Errorf("address %s cannot be redirected: %s", r.Address, reason)

@@ -73,13 +73,16 @@ func usesOf(r *routing.Route) (all []portUse) {
 			use |= lb.GatewayBackend
 		}
 	}
+
 	for _, p := range r.RestrictedPorts() {
 		imported := routing.ServicePort{Service: lb.DerivedName(p.Service), Port: p.Port}
 		all = append(all, portUse{p, lb.Restricted}, portUse{imported, lb.ExportRestricted})
 	}
+
 	for _, p := range r.AuthenticatedPorts() {
 		all = append(all, portUse{p, lb.Authenticated})
 	}
+
 	for b := range r.Backends() {
 		for _, one := range []lb.Use{lb.GatewayBackend, lb.MeshBackend, lb.UDPBackend} {
 			if use&one != 0 {
@@ -102,6 +105,7 @@ func (u *portUses) set(id routing.Key, now time.Time, roles []portUse, dirty map
 		}
 		u.byService[role.Service][role].routes++
 	}
+
 	for _, role := range u.byRow[id] {
 		count := u.byService[role.Service][role]
 		count.routes--
@@ -114,6 +118,7 @@ func (u *portUses) set(id routing.Key, now time.Time, roles []portUse, dirty map
 			u.expiring = append(u.expiring, expiringUse{role, count.until})
 		}
 	}
+
 	u.byRow[id] = roles
 	if len(roles) == 0 {
 		delete(u.byRow, id)

@@ -47,7 +47,8 @@ var declarationSeed = maphash.MakeSeed()
 func newSteering(tables *table.Tables) *steering {
 	return &steering{
 		tables: tables, services: map[lb.Name]*steered{}, changed: map[lb.Name]struct{}{},
-		ramping: map[lb.Name]time.Time{}, declared: map[uint64]declaration{}, scoped: map[string]bool{},
+		ramping: map[lb.Name]time.Time{}, declared: map[uint64]declaration{},
+		scoped: map[string]bool{},
 	}
 }
 
@@ -60,6 +61,8 @@ func (s *steering) onService(service lb.Service, gone bool) (affectsTargets bool
 		delete(s.declared, key)
 		return true
 	}
+
+	// Hash the declaration without the count, to tell whether anything else has changed.
 	before := s.declared[key]
 	now := declaration{unready: service.Unready}
 	service.Unready = 0
@@ -92,6 +95,7 @@ func (s *steering) track(txn statedb.WriteTxn, name lb.Name, preference *lb.Pref
 		delete(s.services, name)
 		return
 	}
+
 	if s.services[name] == nil {
 		s.services[name] = &steered{counts: map[lb.PortKey][]lb.Candidate{}}
 		for t := range s.tables.EachTargetOf(txn, name) {
@@ -135,12 +139,14 @@ func (s *steering) advanceRamps(name lb.Name, view *lb.ServiceView, now time.Tim
 	if service == nil {
 		return
 	}
+
 	before := service.ramps
 	service.ramps = map[lb.PortKey]map[string]lb.Ramp{}
 	view.Ramps = service.ramps
 	if view.Syncing || !service.preference.Spills() {
 		return
 	}
+
 	for port := range service.counts {
 		ramps := map[string]lb.Ramp{}
 		for _, c := range view.Candidates(port) {

@@ -40,12 +40,14 @@ func (b *Deriver) onBackend(read statedb.ReadTxn, backend lb.Backend, _ bool) er
 	n := len(b.dirtyBackends)
 	if _, whole := b.dirty[name]; !whole {
 		// A service without targets is cheaper to derive as a whole.
-		if n < maxDirtyBackends && (n == 0 || b.dirtyBackends[n-1].Service == name || b.targets.hasTargets(read, name)) {
+		continuesRun := n == 0 || b.dirtyBackends[n-1].Service == name
+		if n < maxDirtyBackends && (continuesRun || b.targets.hasTargets(read, name)) {
 			b.dirtyBackends = append(b.dirtyBackends, backend)
 			return nil
 		}
 		b.dirty[name] = struct{}{}
 	}
+
 	if backend.Node == b.node.Name && backend.Cluster == b.node.Cluster {
 		b.backlog.urgent = append(b.backlog.urgent, name)
 	}
@@ -72,10 +74,12 @@ func (b *Deriver) step(read statedb.ReadTxn) (wakeAt time.Time, err error) {
 	wakeAt = earlier(b.uses.expire(now, b.dirty), b.udp.expire(now))
 	b.steering.expire(now)
 	defer func() { wakeAt = earlier(wakeAt, b.steering.nextRamp()) }()
-	if len(b.dirty) == 0 && len(b.dirtyBackends) == 0 && len(b.dirtyNodes) == 0 && len(b.udp.dirty) == 0 &&
-		!b.addrsDirty && !b.redirects.dirty && len(b.steering.changed) == 0 {
+	if !b.hasWork() {
 		return wakeAt, nil
 	}
+
+	// One transaction covers all derived tables, so that readers see them change
+	// together.
 	t := b.tables
 	txn := t.DB.WriteTxn(t.Frontends, t.Routes, t.RoutedPorts, t.Targets)
 	defer txn.Abort()
@@ -84,10 +88,13 @@ func (b *Deriver) step(read statedb.ReadTxn) (wakeAt time.Time, err error) {
 	}
 	txn.Commit()
 	b.views.boundaries.Save()
+
+	// A step is limited to stepWork. Those who wait for the backlog need all of it.
 	if len(b.dirty) > 0 {
 		b.follow.Again()
 		return wakeAt, nil
 	}
+
 	for _, f := range b.backlog.waiting {
 		f()
 	}
@@ -95,11 +102,18 @@ func (b *Deriver) step(read statedb.ReadTxn) (wakeAt time.Time, err error) {
 	return wakeAt, nil
 }
 
+// hasWork reports whether any input has changed since it was last derived.
+func (b *Deriver) hasWork() bool {
+	return len(b.dirty) > 0 || len(b.dirtyBackends) > 0 || len(b.dirtyNodes) > 0 ||
+		len(b.udp.dirty) > 0 || len(b.steering.changed) > 0 || b.addrsDirty || b.redirects.dirty
+}
+
 func (b *Deriver) syncChanges(read statedb.ReadTxn, txn statedb.WriteTxn) error {
 	derived, err := b.syncDirty(read, txn)
 	if err != nil {
 		return err
 	}
+
 	b.redirects.dirty = b.redirects.dirty || b.addrsDirty || len(derived) > 0
 	// The first redirects wait until it is known which frontends are restricted.
 	if b.redirects.dirty && (len(b.dirty) == 0 || b.redirects.derived != nil) {
@@ -107,17 +121,20 @@ func (b *Deriver) syncChanges(read statedb.ReadTxn, txn statedb.WriteTxn) error 
 			return err
 		}
 	}
+
 	if err := b.recheckFrontends(read, txn, derived); err != nil {
 		return err
 	}
 	if err := b.syncBackends(txn); err != nil {
 		return err
 	}
+
 	for _, node := range b.dirtyNodes {
 		if err := b.targets.syncQuarantine(txn, node); err != nil {
 			return err
 		}
 	}
+
 	b.dirtyNodes = nil
 	if err := b.applyHintChanges(txn); err != nil {
 		return err
@@ -128,6 +145,7 @@ func (b *Deriver) syncChanges(read statedb.ReadTxn, txn statedb.WriteTxn) error 
 	if len(b.dirty) > 0 {
 		return nil // A UDP gateway weights the targets of several services.
 	}
+
 	for id := range b.udp.dirty {
 		if err := b.udpRows.syncUDPGateway(txn, id); err != nil {
 			return err
@@ -139,7 +157,9 @@ func (b *Deriver) syncChanges(read statedb.ReadTxn, txn statedb.WriteTxn) error 
 
 // syncDirty derives dirty services up to stepWork, and returns their names. It
 // must be the first writer in txn, so that read has the same targets.
-func (b *Deriver) syncDirty(read statedb.ReadTxn, txn statedb.WriteTxn) (derived []lb.Name, err error) {
+func (b *Deriver) syncDirty(
+	read statedb.ReadTxn, txn statedb.WriteTxn,
+) (derived []lb.Name, err error) {
 	q := &b.backlog
 	for q.work = 0; len(b.dirty) > 0 && q.work < stepWork; {
 		if len(q.queue) == 0 {
@@ -151,6 +171,8 @@ func (b *Deriver) syncDirty(read statedb.ReadTxn, txn statedb.WriteTxn) (derived
 		}
 		name := (*from)[0]
 		*from = (*from)[1:]
+
+		// A name may be in both queues, or twice in the urgent one.
 		if _, dirty := b.dirty[name]; !dirty {
 			continue
 		}

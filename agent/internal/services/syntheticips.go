@@ -34,7 +34,8 @@ type syntheticIPs struct {
 func (b *Deriver) EnableSyntheticIPs(cidr netip.Prefix, file string) {
 	s := &syntheticIPs{
 		cidr: cidr, file: file,
-		byName: map[lb.Name]netip.Addr{}, taken: map[netip.Addr]bool{}, displaced: map[netip.Addr]lb.Name{},
+		byName: map[lb.Name]netip.Addr{}, taken: map[netip.Addr]bool{},
+		displaced: map[netip.Addr]lb.Name{},
 	}
 	var saved map[netip.Addr]lb.Name
 	if data, err := os.ReadFile(file); err == nil && json.Unmarshal(data, &saved) == nil {
@@ -48,21 +49,27 @@ func (b *Deriver) EnableSyntheticIPs(cidr netip.Prefix, file string) {
 }
 
 // withSyntheticIP returns the arguments for lb.Resolve.
-func (b *Deriver) withSyntheticIP(read statedb.ReadTxn, name lb.Name, view lb.ServiceView) (lb.ServiceView, lb.Guard) {
+func (b *Deriver) withSyntheticIP(
+	read statedb.ReadTxn, name lb.Name, view lb.ServiceView,
+) (lb.ServiceView, lb.Guard) {
 	if b.synthetic == nil {
 		return view, b.guard
 	}
+
 	if len(view.Declared) == 0 {
 		b.synthetic.release(name)
 	}
+
 	i := b.needsSyntheticIP(read, view)
 	if i < 0 {
 		return view, b.guard
 	}
+
 	ip, err := b.synthetic.allocate(name)
 	if err != nil { // The BPF maps fill up long before the CIDR.
 		return view, b.guard
 	}
+
 	view.Declared = slices.Clone(view.Declared)
 	view.Declared[i].ClusterIPs = append(slices.Clone(view.Declared[i].ClusterIPs), ip)
 	return view, func(cluster string, a netip.Addr) string {
@@ -93,18 +100,22 @@ func (b *Deriver) needsSyntheticIP(read statedb.ReadTxn, view lb.ServiceView) in
 // lacksAlias reports whether the tables omit a peer's IPv4 cluster IPs.
 func (b *Deriver) lacksAlias(read statedb.ReadTxn, cluster string) bool {
 	peer, _, ok := b.tables.Peers.Get(read, b.tables.Peers.ByKey(cluster))
-	return ok && slices.ContainsFunc(peer.Object.Aliases, func(a identity.Alias) bool { return !a.Local.IsValid() })
+	return ok && slices.ContainsFunc(peer.Object.Aliases, func(a identity.Alias) bool {
+		return !a.Local.IsValid()
+	})
 }
 
 func (s *syntheticIPs) allocate(name lb.Name) (netip.Addr, error) {
 	if ip, ok := s.byName[name]; ok {
 		return ip, nil
 	}
+
 	tries := 0
 	ip, err := lb.AllocateClusterIP(s.cidr, name, func(ip netip.Addr) bool { tries++; return s.taken[ip] })
 	if err != nil {
 		return ip, err
 	}
+
 	s.byName[name] = ip
 	s.taken[ip] = true
 	if tries > 1 {

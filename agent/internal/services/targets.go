@@ -37,9 +37,11 @@ func (w *targetWriter) syncQuarantine(txn statedb.WriteTxn, node identity.NodeNa
 	if _, was := w.down[node]; !down && !was {
 		return nil
 	}
+
 	if !down {
 		delete(w.down, node)
 	}
+
 	targets := w.tables.Targets
 	for _, row := range w.tables.TargetsAt(txn, node) {
 		if row.Object.NodeDown == down || isDerived(row.Object.Port.Service) {
@@ -63,6 +65,8 @@ func (w *targetWriter) putTargets(
 	txn statedb.WriteTxn, view lb.ServiceView, backends []lb.Backend, fresh bool,
 ) (map[string]struct{}, error) {
 	want := make(map[string]struct{}, len(backends))
+
+	// The first target with a key wins, so the peers' backends go first.
 	for _, local := range []bool{false, true} {
 		for at := range lb.ByAddress(backends) {
 			if (at[0].Cluster == w.node.Cluster) != local {
@@ -96,7 +100,9 @@ func (w *targetWriter) hasTargets(txn statedb.ReadTxn, name lb.Name) bool {
 }
 
 // syncBackend updates the targets at the address of a changed or deleted backend.
-func (w *targetWriter) syncBackend(txn statedb.WriteTxn, view lb.ServiceView, backend lb.Backend) error {
+func (w *targetWriter) syncBackend(
+	txn statedb.WriteTxn, view lb.ServiceView, backend lb.Backend,
+) error {
 	t := w.tables
 	var all []lb.Backend
 	for _, declared := range view.Declared {
@@ -130,7 +136,9 @@ func equal[T comparable](a, b T) bool { return a == b }
 
 // replaceTargets replaces a synthetic service's targets. Their quarantine follows
 // from their sources', so they bypass putTarget.
-func (w *targetWriter) replaceTargets(txn statedb.WriteTxn, name lb.Name, targets []lb.Target) error {
+func (w *targetWriter) replaceTargets(
+	txn statedb.WriteTxn, name lb.Name, targets []lb.Target,
+) error {
 	t := w.tables
 	want := map[lb.TargetKey]bool{}
 	for _, target := range targets {
@@ -143,6 +151,7 @@ func (w *targetWriter) replaceTargets(txn statedb.WriteTxn, name lb.Name, target
 			return err
 		}
 	}
+
 	for _, row := range t.TargetsOf(txn, name) {
 		if want[row.Object.TargetKey] {
 			continue

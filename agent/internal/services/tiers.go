@@ -74,7 +74,9 @@ func hintsApply(t lb.Target) bool { return tierOf(t) <= tierDrained }
 
 // putTarget writes a target whose node is down or not, and updates the port's
 // other targets if its best tier changes. old is its current row, or nil.
-func (w *targetWriter) putTarget(txn statedb.WriteTxn, old *table.Row[lb.Target], target lb.Target, down bool) error {
+func (w *targetWriter) putTarget(
+	txn statedb.WriteTxn, old *table.Row[lb.Target], target lb.Target, down bool,
+) error {
 	w.udp.onTarget(target.Port)
 	s := w.tiers[target.Port]
 	if s == nil {
@@ -88,6 +90,7 @@ func (w *targetWriter) putTarget(txn statedb.WriteTxn, old *table.Row[lb.Target]
 	if down {
 		w.down[identity.NodeName{Cluster: target.Cluster, Node: target.Node}] = struct{}{}
 	}
+
 	was := had && hintsApply(old.Object)
 	is := hintsApply(target)
 	if !was || !is || old.Object.Hinted != target.Hinted || old.Object.Local != target.Local {
@@ -98,10 +101,12 @@ func (w *targetWriter) putTarget(txn statedb.WriteTxn, old *table.Row[lb.Target]
 			w.countHints(target, 1)
 		}
 	}
+
 	if had {
 		s.add(old.Object, -1)
 		w.steering.count(&old.Object, -1)
 	}
+
 	w.steering.count(&target, 1)
 	s.add(target, 1)
 	// Targets that become active are written first. Otherwise the kernel would
@@ -112,12 +117,14 @@ func (w *targetWriter) putTarget(txn statedb.WriteTxn, old *table.Row[lb.Target]
 			return err
 		}
 	}
+
 	target.Quarantined = down || tierOf(target) > after || (tierOf(target) == tierDrained && w.clusters.held)
 	if !had || old.Object != target {
 		if err := table.Write(txn, w.tables.Targets, table.TargetKey(target), target); err != nil {
 			return err
 		}
 	}
+
 	if after >= before {
 		return nil
 	}
@@ -149,7 +156,9 @@ func (w *targetWriter) deleteTarget(txn statedb.WriteTxn, row *table.Row[lb.Targ
 
 // quarantineTier quarantines or activates a port's targets of one tier. It runs
 // only when the port gains its first better target or loses its last.
-func (w *targetWriter) quarantineTier(txn statedb.WriteTxn, port lb.PortKey, of tier, quarantined bool) error {
+func (w *targetWriter) quarantineTier(
+	txn statedb.WriteTxn, port lb.PortKey, of tier, quarantined bool,
+) error {
 	var targets []lb.Target
 	switch of {
 	case tierTerminating:

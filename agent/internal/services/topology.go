@@ -32,6 +32,7 @@ func (b *Deriver) onLocality(read statedb.ReadTxn, n identity.Node, gone bool) {
 	if gone || n.Locality == (identity.Locality{}) {
 		delete(localities, name)
 	}
+
 	switch {
 	case localities[name] == before || len(b.steering.services) == 0:
 	case name == b.node.NodeName():
@@ -54,19 +55,23 @@ func (w *targetWriter) countHints(t lb.Target, n int) {
 	if !t.Local || !t.Port.Whole() {
 		return
 	}
+
 	count := w.hints[t.Port]
 	if count == nil {
 		count = &lb.HintCount{}
 		w.hints[t.Port] = count
 	}
+
 	count.Add(t.Hinted, n)
 	near := count.Near()
 	if *count == (lb.HintCount{}) {
 		delete(w.hints, t.Port)
 	}
+
 	if near == w.near[t.Port] {
 		return
 	}
+
 	w.near[t.Port] = near
 	if near == lb.Anywhere {
 		delete(w.near, t.Port)
@@ -98,6 +103,7 @@ func (b *Deriver) applyHintChanges(txn statedb.WriteTxn) error {
 			}
 		}
 	}
+
 	clear(b.targets.hintsChanged)
 	return nil
 }

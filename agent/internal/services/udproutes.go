@@ -71,6 +71,7 @@ func (u *udpGateways) onRoute(r *routing.Route, gone bool) {
 	if r.Protocol() != l4.UDP {
 		return
 	}
+
 	for _, version := range []*routing.Route{cmp.Or(u.routes[r.ID], r), r} {
 		for _, p := range version.Parents {
 			if l := u.listeners[p.Listener.Of]; l != nil {
@@ -78,6 +79,7 @@ func (u *udpGateways) onRoute(r *routing.Route, gone bool) {
 			}
 		}
 	}
+
 	u.routes[r.ID] = r
 	if gone {
 		delete(u.routes, r.ID)
@@ -122,10 +124,12 @@ func (u *udpGateways) setBackends(id routing.ID, services []lb.Name) {
 			delete(u.users, name)
 		}
 	}
+
 	u.backends[id] = services
 	if services == nil {
 		delete(u.backends, id)
 	}
+
 	for _, name := range services {
 		if u.users[name] == nil {
 			u.users[name] = map[routing.ID]struct{}{}
@@ -152,6 +156,7 @@ func (u *udpGateways) backendsAt(gateway routing.ID, port uint16) []routing.Back
 			oldest = r
 		}
 	}
+
 	if oldest == nil || len(oldest.Rules) == 0 || oldest.Rules[0].Closed != nil {
 		return nil
 	}
@@ -183,6 +188,7 @@ func (w *udpWriter) syncUDPGateway(txn statedb.WriteTxn, id routing.ID) error {
 		used = []lb.Name{}
 		resolved.Frontends = w.udpFrontends(row.Object, name)
 	}
+
 	excluded := map[lb.PortKey]lb.ClusterSet{}
 	for i := range resolved.Frontends {
 		f := &resolved.Frontends[i]
@@ -202,6 +208,7 @@ func (w *udpWriter) syncUDPGateway(txn statedb.WriteTxn, id routing.ID) error {
 		targets = append(targets, lb.WeightedTargets(f.ServicePort,
 			w.udpShares(txn, backends, f.ServicePort.Family))...)
 	}
+
 	w.udp.setBackends(id, used)
 	if err := w.frontends.syncFrontends(txn, name, resolved); err != nil {
 		return err
@@ -213,7 +220,9 @@ func (w *udpWriter) syncUDPGateway(txn statedb.WriteTxn, id routing.ID) error {
 // of a single-stack cluster often have addresses of both.
 func (w *udpWriter) podsHaveFamilyOf(ip netip.Addr) bool {
 	sides := w.node.PodSides()
-	return len(sides) == 0 || slices.ContainsFunc(sides, func(a netip.Addr) bool { return a.Is4() == ip.Is4() })
+	return len(sides) == 0 || slices.ContainsFunc(sides, func(a netip.Addr) bool {
+		return a.Is4() == ip.Is4()
+	})
 }
 
 // udpFrontends returns the frontends of a Gateway's UDP ports.
@@ -222,7 +231,8 @@ func (w *udpWriter) udpFrontends(g *routing.Gateway, name lb.Name) (frontends []
 		f := lb.Frontend{
 			Address: ip, Port: number, Protocol: l4.UDP,
 			ServicePort: lb.PortKey{
-				Service: name, Port: strconv.Itoa(int(p.Number)), Protocol: l4.UDP, Family: lb.FamilyOf(ip),
+				Service: name, Port: strconv.Itoa(int(p.Number)), Protocol: l4.UDP,
+				Family: lb.FamilyOf(ip),
 			},
 			Cluster: w.node.Cluster, ClusterID: uint8(w.node.ClusterID), Affinity: lb.AffinityNone,
 		}
@@ -262,7 +272,9 @@ func (w *udpWriter) udpFrontends(g *routing.Gateway, name lb.Name) (frontends []
 }
 
 // udpShares returns the backends' weights with their targets of one family.
-func (w *udpWriter) udpShares(txn statedb.ReadTxn, backends []routing.Backend, family lb.Family) (shares []lb.Share) {
+func (w *udpWriter) udpShares(
+	txn statedb.ReadTxn, backends []routing.Backend, family lb.Family,
+) (shares []lb.Share) {
 	for _, backend := range backends {
 		share := lb.Share{Weight: backend.Weight}
 		view := w.views.fullView(txn, backend.Service)

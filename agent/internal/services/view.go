@@ -57,9 +57,12 @@ func (b *Deriver) View(txn statedb.ReadTxn, name lb.Name) lb.ServiceView {
 // sharedView returns the part of a service's view that any goroutine may read.
 func (v *viewer) sharedView(txn statedb.ReadTxn, name lb.Name) lb.ServiceView {
 	view := lb.ServiceView{
-		Self: v.node.Cluster, SelfID: uint8(v.node.ClusterID), Node: v.node.Name, NodeAddresses: v.nodePortAddresses(),
-		GlobalOnly: v.node.Chained, LeaveLocalL7: v.leaveLocalL7, GlobalExternal: true, PeerPorts: v.peerPorts,
-		Declared: v.tables.ServicesNamed(txn, name), PolicyFrontends: v.policyFrontends.Load(), Maglev: v.maglev,
+		Self: v.node.Cluster, SelfID: uint8(v.node.ClusterID), Node: v.node.Name,
+		NodeAddresses: v.nodePortAddresses(),
+		GlobalOnly:    v.node.Chained, LeaveLocalL7: v.leaveLocalL7, GlobalExternal: true,
+		PeerPorts: v.peerPorts,
+		Declared:  v.tables.ServicesNamed(txn, name), PolicyFrontends: v.policyFrontends.Load(),
+		Maglev: v.maglev,
 	}
 	view.Boundary = table.Boundary(v.tables, txn, v.node.NodeName(), v.boundaries.Selector(name, &view))
 	return view
@@ -77,6 +80,7 @@ func (v *viewer) fullView(txn statedb.ReadTxn, name lb.Name) lb.ServiceView {
 	if slices.ContainsFunc(view.Declared, func(s lb.Service) bool { return s.Global }) {
 		view.Unimported = v.clusters.unimported(name.Namespace)
 	}
+
 	view.Syncing, view.Proxied = v.clusters.held, v.proxied.portsOf(name)
 	v.steering.describe(name, &view)
 	view.Distribution = lb.DistributionOf(view)

@@ -253,6 +253,7 @@ func (p *Plan) Timeouts(port *lb.L7Options) Timeouts {
 	if p == nil || p.Limits == nil {
 		return t
 	}
+
 	if d := p.Limits.Timeout; d != nil {
 		t.Request = *d
 	}
@@ -264,6 +265,7 @@ func (p *Plan) Timeouts(port *lb.L7Options) Timeouts {
 		t.Header = d
 		t.Try = 0
 	}
+
 	t.Idle = p.Limits.IdleTimeout
 	t.Response = p.Limits.ResponseTimeout
 	return t

@@ -12,12 +12,14 @@ func Resolve(edits []Edit, has func(name string) bool) {
 		if e.Op != AddIfAbsent && e.Op != SetIfPresent {
 			continue
 		}
+
 		present := has(e.Name)
 		for _, earlier := range edits[:i] {
 			if strings.EqualFold(earlier.Name, e.Name) {
 				present = earlier.Op != Remove
 			}
 		}
+
 		switch {
 		case present != (e.Op == SetIfPresent):
 			*e = Edit{Op: Remove} // No header has an empty name.

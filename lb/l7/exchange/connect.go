@@ -37,18 +37,23 @@ var handshakeLogged atomic.Int64
 
 // Connect is Dial, followed by a TLS handshake unless cfg is nil. A failed
 // handshake does not count against the backend, which may serve other routes well.
-func (env *Env) Connect(ctx context.Context, e *balance.Endpoint, pod state.Client, cfg *tls.Config) (net.Conn, error) {
+func (env *Env) Connect(
+	ctx context.Context, e *balance.Endpoint, pod state.Client, cfg *tls.Config,
+) (net.Conn, error) {
 	if conn := takeOffer(e, cfg); conn != nil {
 		return conn, nil
 	}
+
 	conn, err := env.Dial(ctx, e, pod)
 	if err != nil || cfg == nil {
 		return conn, err
 	}
+
 	secure, err := handshake(ctx, conn, cfg, HandshakeTimeout(e))
 	if err == nil {
 		return secure, nil
 	}
+
 	conn.Close()
 	e.SetTLSError(err)
 	now := time.Now().UnixNano()
@@ -60,7 +65,9 @@ func (env *Env) Connect(ctx context.Context, e *balance.Endpoint, pod state.Clie
 	return nil, handshakeError(err)
 }
 
-func handshake(ctx context.Context, conn net.Conn, cfg *tls.Config, timeout time.Duration) (net.Conn, error) {
+func handshake(
+	ctx context.Context, conn net.Conn, cfg *tls.Config, timeout time.Duration,
+) (net.Conn, error) {
 	tcp, ok := conn.(*net.TCPConn)
 	if !ok {
 		return nil, fmt.Errorf("%T is not a TCP connection", conn)

@@ -165,9 +165,10 @@ func DefaultLimits() Limits {
 		HeaderBytes: 96 << 10, HeaderFields: 1000,
 		AnswerHeaderBytes: 1 << 20, AnswerHeaderFields: 2000,
 		HeaderTimeout: 15 * time.Second, IdleTimeout: time.Hour, ConnectTimeout: 2 * time.Second,
-		UpstreamGreeting: 20 * time.Second, UpstreamIdle: 60 * time.Second, UpstreamSilence: 5 * time.Second,
-		Connections: 500_000,
-		Streams:     16_000, Resets: 1000,
+		UpstreamGreeting: 20 * time.Second, UpstreamIdle: 60 * time.Second,
+		UpstreamSilence: 5 * time.Second,
+		Connections:     500_000,
+		Streams:         16_000, Resets: 1000,
 		Buffer: 64 << 10,
 	}
 }

@@ -48,6 +48,7 @@ func takeOffer(e *balance.Endpoint, cfg *tls.Config) net.Conn {
 	if o == nil || o.cfg != cfg || !slot.CompareAndSwap(o, nil) {
 		return nil
 	}
+
 	socket := transport.SocketOf(o.conn)
 	open := false
 	// Control fails only if the connection is closed.

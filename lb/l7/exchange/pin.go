@@ -84,7 +84,9 @@ func (p *Pin) Conns(e *balance.Endpoint, identity uint32, create func() PrivateC
 
 // PinnedConns is [Pin.Conns] for connections of type T. It first ends those of
 // another type, which remain after the backend's protocol has changed.
-func PinnedConns[T PrivateConns](p *Pin, e *balance.Endpoint, identity uint32, create func() PrivateConns) T {
+func PinnedConns[T PrivateConns](
+	p *Pin, e *balance.Endpoint, identity uint32, create func() PrivateConns,
+) T {
 	for {
 		if conns, ok := p.Conns(e, identity, create).(T); ok {
 			return conns

@@ -208,7 +208,8 @@ func (p *Plan) Reset() {
 	clear(p.Response)
 	clear(p.Mirrors)
 	*p = Plan{
-		Host: p.Host[:0], Path: p.Path[:0], Request: p.Request[:0], Response: p.Response[:0], Mirrors: p.Mirrors[:0],
-		onEnd: p.onEnd[:0],
+		Host: p.Host[:0], Path: p.Path[:0], Request: p.Request[:0], Response: p.Response[:0],
+		Mirrors: p.Mirrors[:0],
+		onEnd:   p.onEnd[:0],
 	}
 }

@@ -27,9 +27,11 @@ func (m *minRate) deadline(w *stopwatch, waiting bool, bytes int64, now time.Tim
 		}
 		return time.Time{}
 	}
+
 	if w.since.IsZero() {
 		w.since = now
 	}
+
 	const maxSeconds = 1 << 30 // so that a Duration cannot overflow
 	earned := time.Duration(min(float64(bytes)/float64(m.perSecond), maxSeconds) * float64(time.Second))
 	return w.since.Add(max(earned, m.grace) - w.total)

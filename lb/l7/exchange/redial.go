@@ -75,8 +75,11 @@ func (r *Redial) Pick(port *balance.Port, q *balance.Query) (*balance.Endpoint, 
 	if r.handshakes >= maxHandshakes {
 		return nil, balance.ErrNoBackend
 	}
+
 	if r.silent != nil {
-		q.Tried = slices.DeleteFunc(q.Tried, func(e *balance.Endpoint) bool { return e == r.silent })
+		q.Tried = slices.DeleteFunc(q.Tried, func(e *balance.Endpoint) bool {
+			return e == r.silent
+		})
 		r.silent = nil
 	}
 
@@ -88,9 +91,11 @@ func (r *Redial) Pick(port *balance.Port, q *balance.Query) (*balance.Endpoint, 
 			return port.Pick(q)
 		}
 	}
+
 	if err != balance.ErrNoBackend || r.slow == nil || r.count == maxRedials || port.Route().Options.TryTimeout > 0 {
 		return e, err
 	}
+
 	q.Tried = slices.DeleteFunc(q.Tried, func(e *balance.Endpoint) bool { return e == r.slow })
 	r.slow = nil
 	r.count++

@@ -38,6 +38,7 @@ func (p *Plan) Receive(r Response, field func(name string) []byte) (page []byte,
 	if p.Conditional {
 		Resolve(p.Response, func(name string) bool { return field(name) != nil })
 	}
+
 	edits := len(p.Response)
 	defer func() { p.received = len(p.Response) - edits }()
 	if p.Served != nil {
@@ -47,6 +48,7 @@ func (p *Plan) Receive(r Response, field func(name string) []byte) (page []byte,
 		!slices.ContainsFunc(p.Response, func(e Edit) bool { return e.Name == "server" }) {
 		p.edit(Add, "server", "causeway")
 	}
+
 	page, replaced = p.page(r.Status, true)
 	if replaced {
 		for _, name := range ofBody {
@@ -57,7 +59,9 @@ func (p *Plan) Receive(r Response, field func(name string) []byte) (page []byte,
 			page = nil
 		}
 	} else if p.Compression != nil {
-		p.startCompression(r, func(name string) string { return p.responseField(name, field(name)) })
+		p.startCompression(r, func(name string) string {
+			return p.responseField(name, field(name))
+		})
 	}
 	return page, replaced
 }
@@ -136,17 +140,21 @@ func (p *Plan) startCompression(r Response, header func(name string) string) {
 	if vary := header("vary"); !compress.Lists(vary, "accept-encoding") && !compress.Lists(vary, "*") {
 		p.edit(Add, "vary", "Accept-Encoding")
 	}
+
 	if r.Head || r.Status == http.StatusNotModified {
 		return
 	}
+
 	p.encoder = compress.New(p.Encoding)
 	if p.encoder == nil {
 		return
 	}
+
 	// The bytes differ from those that a strong validator or a range refers to.
 	if tag := header("etag"); tag != "" && !strings.HasPrefix(tag, "W/") {
 		p.edit(Set, "etag", "W/"+tag)
 	}
+
 	p.edit(Remove, "content-length", "")
 	p.edit(Remove, "accept-ranges", "")
 	p.edit(Set, "content-encoding", p.Encoding)

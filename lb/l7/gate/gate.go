@@ -57,19 +57,24 @@ type Gate struct {
 
 // New returns a gate that opens the BPF maps on first use.
 func New(open func(dir string) (Kernel, error), log *slog.Logger) *Gate {
-	return &Gate{open: open, log: log, sets: map[policy.ID]*policy.Set{}, changed: make(chan struct{})}
+	return &Gate{
+		open: open, log: log, sets: map[policy.ID]*policy.Set{}, changed: make(chan struct{}),
+	}
 }
 
 // Apply applies the policy-related updates and ignores the rest.
 func (g *Gate) Apply(updates []state.Update) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+
 	for _, u := range updates {
 		switch {
 		case u.Reset:
 			g.stale = maps.Clone(g.sets)
 		case u.Synced:
-			maps.DeleteFunc(g.sets, func(id policy.ID, _ *policy.Set) bool { return g.stale[id] != nil })
+			maps.DeleteFunc(g.sets, func(id policy.ID, _ *policy.Set) bool {
+				return g.stale[id] != nil
+			})
 			g.stale = nil
 		case u.Self != nil:
 			g.dir = u.Self.Maps
@@ -81,6 +86,7 @@ func (g *Gate) Apply(updates []state.Update) {
 			delete(g.sets, *u.SetGone)
 		}
 	}
+
 	g.inUse.Store(len(g.sets) > 0)
 	close(g.changed)
 	g.changed = make(chan struct{})
@@ -104,12 +110,14 @@ func (g *Gate) Open() error {
 func (g *Gate) maps() (Kernel, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+
 	if g.kernel != nil {
 		return g.kernel, nil
 	}
 	if g.open == nil || g.dir == "" {
 		return nil, errors.New("the agent has not sent the location of the BPF maps")
 	}
+
 	kernel, err := g.open(g.dir)
 	if err == nil {
 		g.kernel = kernel
@@ -128,6 +136,7 @@ func (g *Gate) set(id policy.ID) (*policy.Set, error) {
 	if id == policy.NoSet {
 		return noRules, nil
 	}
+
 	for until := time.Now().Add(setWait); id != policy.ClosedSet && time.Now().Before(until); {
 		g.mu.Lock()
 		set := g.sets[id]

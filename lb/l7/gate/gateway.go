@@ -68,7 +68,9 @@ const maxCachedLegs = 64
 
 // Admits reports whether a client may use a listener's port. r is nil for a stream,
 // which may have a server name.
-func (p *GatewayPass) Admits(client netip.Addr, port uint16, r policy.Request, serverName []byte) bool {
+func (p *GatewayPass) Admits(
+	client netip.Addr, port uint16, r policy.Request, serverName []byte,
+) bool {
 	if !p.gateway.inUse.Load() {
 		return true
 	}
@@ -114,12 +116,14 @@ func (p *GatewayPass) permitsOf(l leg) *policy.GatewayPermits {
 	if epoch := g.epoch.Load(); epoch != p.epoch || p.permits == nil || len(p.permits) >= maxCachedLegs {
 		p.epoch, p.permits = epoch, map[leg]*policy.GatewayPermits{}
 	}
+
 	if cached := p.permits[l]; cached != nil {
 		return cached
 	}
 
 	g.mu.RLock()
 	defer g.mu.RUnlock()
+
 	if l.direction == policy.Egress {
 		p.permits[l] = new(g.view.Egress(l.peer))
 	} else {

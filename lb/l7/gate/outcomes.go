@@ -48,17 +48,21 @@ func (h *history) noteAudit(r policy.Request, audited bool) {
 	if !audited && h.outcomes.Load() == nil {
 		return
 	}
+
 	hash := requestHash(nil, nil)
 	if r != nil {
 		hash = requestHash(r.Method(), r.Path())
 	}
+
 	o := h.ensureOutcomes()
 	o.mu.Lock()
 	defer o.mu.Unlock()
+
 	oldest := len(o.audited) - maxAudited + 1
 	if audited && oldest > 0 {
 		o.audited = slices.Delete(o.audited, 0, oldest)
 	}
+
 	o.audited = slices.DeleteFunc(o.audited, func(other uint64) bool { return other == hash })
 	if audited {
 		o.audited = append(o.audited, hash)

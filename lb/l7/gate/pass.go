@@ -62,11 +62,14 @@ func (p *Pass) Verdict(backend netip.AddrPort) *Verdict {
 	if !p.gate.InUse() && !p.at.IsValid() {
 		return allowAll
 	}
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	if epoch := p.gate.epoch.Load(); epoch != p.epoch || p.verdicts == nil {
 		p.epoch, p.verdicts = epoch, map[netip.AddrPort]*Verdict{}
 	}
+
 	v := p.verdicts[backend]
 	if v == nil {
 		var err error
@@ -86,29 +89,36 @@ func (p *Pass) evaluate(backend netip.AddrPort) (v *Verdict, err error) {
 	if p.OfNode {
 		v.PodIdentity = identity.Host
 	}
+
 	if v.kernel, err = p.gate.maps(); err != nil {
 		return nil, err
 	}
+
 	if p.at.IsValid() {
 		if v.Flow, err = v.kernel.Detour(p.from, p.at, p.protocol); err != nil {
 			return nil, err
 		}
 	}
+
 	s, err := v.kernel.Standing(&v.Flow)
 	if err != nil {
 		return nil, err
 	}
+
 	if !p.at.IsValid() { // A primary CNI plugin sees the Service's address, but not the backend.
 		s.Peers = append(s.Peers, policy.CarriedPeer)
 	}
+
 	enforced, err := p.gate.set(s.Set)
 	if err != nil {
 		return nil, err
 	}
+
 	audited, err := p.gate.set(s.Audited)
 	if err != nil {
 		audited = noRules // An audited policy must not affect traffic.
 	}
+
 	v.sets = []*policy.Set{enforced, audited}
 	v.enforced = enforced.Permit(v.Direction, &s, v.Protocol, v.Port)
 	v.audited = audited.Permit(v.Direction, &s, v.Protocol, v.Port)
@@ -198,6 +208,7 @@ func (v *Verdict) Admit(name string, addresses []netip.Addr, ttl time.Duration) 
 		err = cache.RecordAnswer(v.Pod, name, addresses, ttl)
 		sets = v.withCurrentSets()
 	}
+
 	var peers []policy.ID
 	for _, set := range sets {
 		for id, pattern := range set.Names {
@@ -208,9 +219,11 @@ func (v *Verdict) Admit(name string, addresses []netip.Addr, ttl time.Duration) 
 			}
 		}
 	}
+
 	if len(peers) == 0 {
 		return err
 	}
+
 	for _, a := range addresses {
 		err = errors.Join(err, v.kernel.Admit(v.Pod, a, peers, ttl))
 	}
@@ -224,6 +237,7 @@ func (v *Verdict) withCurrentSets() []*policy.Set {
 	if err != nil {
 		return sets
 	}
+
 	for i, id := range []policy.ID{now.Set, now.Audited} {
 		if id == v.sets[i].ID {
 			continue

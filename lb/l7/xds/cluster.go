@@ -125,12 +125,13 @@ func outliers(o lb.L7Options) *cluster.OutlierDetection {
 	}
 	failures := wrapperspb.UInt32(uint32(o.OutlierFailures))
 	return &cluster.OutlierDetection{
-		ConsecutiveGatewayFailure: failures, EnforcingConsecutiveGatewayFailure: wrapperspb.UInt32(100),
-		EnforcingConsecutive_5Xx: wrapperspb.UInt32(0), // One broken page must not eject a backend.
-		BaseEjectionTime:         durationpb.New(o.EjectFor),
-		MaxEjectionTime:          durationpb.New(max(o.EjectFor, 300*time.Second)),
-		MaxEjectionPercent:       wrapperspb.UInt32(uint32(o.MaxEjected)),
-		EnforcingSuccessRate:     wrapperspb.UInt32(0),
+		ConsecutiveGatewayFailure:          failures,
+		EnforcingConsecutiveGatewayFailure: wrapperspb.UInt32(100),
+		EnforcingConsecutive_5Xx:           wrapperspb.UInt32(0), // One broken page must not eject a backend.
+		BaseEjectionTime:                   durationpb.New(o.EjectFor),
+		MaxEjectionTime:                    durationpb.New(max(o.EjectFor, 300*time.Second)),
+		MaxEjectionPercent:                 wrapperspb.UInt32(uint32(o.MaxEjected)),
+		EnforcingSuccessRate:               wrapperspb.UInt32(0),
 	}
 }
 
@@ -154,7 +155,9 @@ func checks(r *lb.Route) []*core.HealthCheck {
 			GrpcHealthCheck: &core.HealthCheck_GrpcHealthCheck{ServiceName: h.Service, Authority: host},
 		}
 	case lb.HealthTCP:
-		check.HealthChecker = &core.HealthCheck_TcpHealthCheck_{TcpHealthCheck: &core.HealthCheck_TcpHealthCheck{}}
+		check.HealthChecker = &core.HealthCheck_TcpHealthCheck_{
+			TcpHealthCheck: &core.HealthCheck_TcpHealthCheck{},
+		}
 	default:
 		return nil
 	}

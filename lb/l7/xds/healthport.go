@@ -10,16 +10,20 @@ import (
 // healthPorts returns, by backend address, the port at which Envoy checks a
 // route whose own port is unlikely to serve the Service's health check. Unlike
 // the node proxy, Envoy cannot find that out, so this goes by the declaration.
-func healthPorts(r *lb.Route, siblings []*lb.Route, targets map[lb.PortKey][]lb.Target) map[netip.Addr]uint16 {
+func healthPorts(
+	r *lb.Route, siblings []*lb.Route, targets map[lb.PortKey][]lb.Target,
+) map[netip.Addr]uint16 {
 	best := r
 	for _, other := range siblings {
 		if other.Port.Family == r.Port.Family && healthFit(other) > healthFit(best) {
 			best = other
 		}
 	}
+
 	if best == r {
 		return nil
 	}
+
 	ports := map[netip.Addr]uint16{}
 	for _, t := range targets[best.Port] {
 		ports[t.Address] = t.Number
@@ -36,6 +40,7 @@ func healthFit(r *lb.Route) int {
 		protocol, _, _ := strings.Cut(r.Port.Port, "-")
 		app = lb.ParseAppProtocol(protocol)
 	}
+
 	switch kind := r.Options.Health.Kind; {
 	case kind != lb.HealthHTTP && kind != lb.HealthGRPC:
 		return likely

@@ -39,17 +39,22 @@ func Resources(rows Rows) Set {
 	for _, kind := range kinds {
 		set[kind] = map[string]types.Resource{}
 	}
+
 	byPort := map[lb.PortKey][]lb.Target{}
 	for _, t := range rows.Targets {
 		byPort[t.Port] = append(byPort[t.Port], t)
 	}
+
 	routes := slices.Clone(rows.Routes)
 	// This sorts "…/TCP" before "…/TCP/IPv6".
-	slices.SortFunc(routes, func(a, b lb.Route) int { return strings.Compare(a.Port.String(), b.Port.String()) })
+	slices.SortFunc(routes, func(a, b lb.Route) int {
+		return strings.Compare(a.Port.String(), b.Port.String())
+	})
 	byService := map[lb.Name][]*lb.Route{}
 	for i, r := range routes {
 		byService[r.Port.Service] = append(byService[r.Port.Service], &routes[i])
 	}
+
 	for i := range routes {
 		r := &routes[i]
 		if r.App == lb.AppTCP {
@@ -91,7 +96,9 @@ func listenerOf(address, routes string) *listener.Listener {
 			},
 		},
 	}
-	return &listener.Listener{Name: address, ApiListener: &listener.ApiListener{ApiListener: packed(manager)}}
+	return &listener.Listener{
+		Name: address, ApiListener: &listener.ApiListener{ApiListener: packed(manager)},
+	}
 }
 
 func routeOf(r *lb.Route) *route.RouteConfiguration {
@@ -102,17 +109,22 @@ func routeOf(r *lb.Route) *route.RouteConfiguration {
 		IdleTimeout:      durationpb.New(o.IdleTimeout),
 	}
 	if o.Timeout > 0 { // gRPC clients read this field instead
-		action.MaxStreamDuration = &route.RouteAction_MaxStreamDuration{MaxStreamDuration: durationpb.New(o.Timeout)}
+		action.MaxStreamDuration = &route.RouteAction_MaxStreamDuration{
+			MaxStreamDuration: durationpb.New(o.Timeout),
+		}
 	}
+
 	if o.Retries > 0 {
 		// No handler has seen these requests, so any of them is safe to retry.
 		action.RetryPolicy = &route.RetryPolicy{
-			RetryOn: "connect-failure,refused-stream", NumRetries: wrapperspb.UInt32(uint32(o.Retries)),
+			RetryOn:    "connect-failure,refused-stream",
+			NumRetries: wrapperspb.UInt32(uint32(o.Retries)),
 		}
 		if o.RetryUnavailable {
 			action.RetryPolicy.RetryOn += ",unavailable"
 		}
 	}
+
 	if o.TryTimeout > 0 {
 		action.RetryPolicy = cmp.Or(action.RetryPolicy, &route.RetryPolicy{})
 		action.RetryPolicy.PerTryTimeout = durationpb.New(o.TryTimeout)
@@ -121,6 +133,7 @@ func routeOf(r *lb.Route) *route.RouteConfiguration {
 		action.HashPolicy = []*route.RouteAction_HashPolicy{{PolicySpecifier: &route.RouteAction_HashPolicy_Header_{
 			Header: &route.RouteAction_HashPolicy_Header{HeaderName: o.HashHeader}}}}
 	}
+
 	if o.HashClient { // gRPC knows only its channel, and Envoy only its client's IP.
 		action.HashPolicy = []*route.RouteAction_HashPolicy{
 			{PolicySpecifier: &route.RouteAction_HashPolicy_FilterState_{
@@ -129,10 +142,12 @@ func routeOf(r *lb.Route) *route.RouteConfiguration {
 				ConnectionProperties: &route.RouteAction_HashPolicy_ConnectionProperties{SourceIp: true}}},
 		}
 	}
+
 	if o.HashCookie != "" {
 		action.HashPolicy = []*route.RouteAction_HashPolicy{{PolicySpecifier: &route.RouteAction_HashPolicy_Cookie_{
 			Cookie: &route.RouteAction_HashPolicy_Cookie{Name: o.HashCookie}}}}
 	}
+
 	return &route.RouteConfiguration{Name: r.Port.String(), VirtualHosts: []*route.VirtualHost{{
 		Name: r.Port.String(), Domains: []string{"*"},
 		Routes: []*route.Route{{

@@ -41,6 +41,7 @@ func localities(rows *Rows, r *lb.Route, targets []lb.Target) []locality {
 	for _, t := range targets {
 		byCluster[t.Cluster] = append(byCluster[t.Cluster], t)
 	}
+
 	var out []locality
 	for _, c := range rows.decide(r, targets).Clusters {
 		// Clients use a lower priority once their own connections or requests fail.
@@ -57,12 +58,17 @@ func localities(rows *Rows, r *lb.Route, targets []lb.Target) []locality {
 func localitiesOf(c lb.ClusterShare, targets []lb.Target, spills bool) []locality {
 	ready := c.ReadyIn(c.Near)
 	near := locality{cluster: c.Cluster, priority: 2 * c.Rank, weight: cmp.Or(c.Weight, ready, 1)}
-	far := locality{cluster: c.Cluster, subZone: "far", priority: 2*c.Rank + 1, weight: cmp.Or(c.Weight, c.Ready-ready, 1)}
+	far := locality{
+		cluster: c.Cluster, subZone: "far", priority: 2*c.Rank + 1,
+		weight: cmp.Or(c.Weight, c.Ready-ready, 1),
+	}
+
 	// gRPC leaves a priority only if it has no backend, so spillover needs weights.
 	spills = spills && c.Share > 0
 	if spills {
 		near.priority, near.weight = -1, c.ScaledShare()
 	}
+
 	for _, t := range targets {
 		switch {
 		case t.Quarantined && c.Ready < len(targets) && (spills || c.Near != lb.Anywhere):
@@ -73,13 +79,17 @@ func localitiesOf(c lb.ClusterShare, targets []lb.Target, spills bool) []localit
 			far.targets = append(far.targets, t)
 		}
 	}
-	return slices.DeleteFunc([]locality{near, far}, func(l locality) bool { return len(l.targets) == 0 })
+	return slices.DeleteFunc([]locality{near, far}, func(l locality) bool {
+		return len(l.targets) == 0
+	})
 }
 
 func (rows *Rows) decide(r *lb.Route, targets []lb.Target) lb.Decision {
 	p := r.Options.Preference()
 	if p.Affinity == lb.AffinityNearest {
-		p.ByRTT = lb.ByRTT(nil, slices.Sorted(maps.Keys(rows.RTT)), func(c string) time.Duration { return rows.RTT[c] })
+		p.ByRTT = lb.ByRTT(nil, slices.Sorted(maps.Keys(rows.RTT)), func(c string) time.Duration {
+			return rows.RTT[c]
+		})
 	}
 	candidates, _ := lb.Candidates(targets)
 	for i := range candidates {
@@ -90,7 +100,9 @@ func (rows *Rows) decide(r *lb.Route, targets []lb.Target) lb.Decision {
 
 // withoutGaps sorts localities by priority, and numbers the priorities from 0.
 func withoutGaps(all []locality) []locality {
-	slices.SortStableFunc(all, func(a, b locality) int { return cmp.Compare(a.priority, b.priority) })
+	slices.SortStableFunc(all, func(a, b locality) int {
+		return cmp.Compare(a.priority, b.priority)
+	})
 	next := -1
 	last := -1
 	for i := range all {

@@ -62,6 +62,7 @@ func NewServer() *Server {
 		s.caches[kind] = cache.NewLinearCache(kind)
 		s.mux.Caches[kind] = s.caches[kind]
 	}
+
 	s.mux.Caches[resource.EndpointType] = warmingCache{s.caches[resource.EndpointType]}
 	return s
 }
@@ -77,11 +78,13 @@ func (s *Server) Set(set Set) error {
 				changed[name] = r
 			}
 		}
+
 		if len(changed) > 0 {
 			if err := s.caches[kind].UpdateResources(changed, nil); err != nil {
 				return err
 			}
 		}
+
 		switch kind {
 		case resource.ClusterType:
 			maps.Copy(warming, changed)
@@ -97,6 +100,7 @@ func (s *Server) Set(set Set) error {
 			}
 		}
 	}
+
 	for _, kind := range slices.Backward(kinds) {
 		var gone []string
 		for name := range s.current[kind] {
@@ -115,6 +119,7 @@ func (s *Server) Set(set Set) error {
 			}
 		}
 	}
+
 	s.current = set
 	return nil
 }

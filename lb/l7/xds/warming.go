@@ -44,22 +44,29 @@ func (w *warming) OnStreamClosed(_ context.Context, id int64, _ *core.Node) {
 }
 
 // OnStreamRequest clears the version of a repeated request, to force a response.
-func (w *warming) OnStreamRequest(_ context.Context, id int64, r *discovery.DiscoveryRequest) error {
+func (w *warming) OnStreamRequest(
+	_ context.Context, id int64, r *discovery.DiscoveryRequest,
+) error {
 	if r.GetTypeUrl() != resource.EndpointType {
 		return nil
 	}
+
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	e := w.streams[id]
 	if e == nil {
 		return nil // This is the first request.
 	}
+
 	if e.acknowledged == e.sent || r.GetResponseNonce() != e.sent {
 		e.pending = true
 	}
+
 	if r.GetResponseNonce() != e.sent {
 		return nil // A stale request is ignored. The ACK of the response that it crossed follows.
 	}
+
 	e.acknowledged = e.sent
 	if e.pending {
 		e.pending = false
@@ -85,7 +92,9 @@ func (w *warming) OnStreamResponse(
 // warmingCache sends all requested resources if a request has no version.
 type warmingCache struct{ *cache.LinearCache }
 
-func (c warmingCache) CreateWatch(r *cache.Request, s cache.Subscription, to chan cache.Response) (func(), error) {
+func (c warmingCache) CreateWatch(
+	r *cache.Request, s cache.Subscription, to chan cache.Response,
+) (func(), error) {
 	if r.GetVersionInfo() == "" {
 		s = resendSubscription{s}
 	}

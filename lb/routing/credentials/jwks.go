@@ -37,6 +37,7 @@ func ParseJWKS(text []byte) (keys []jose.JSONWebKey, symmetric bool, err error) 
 	if len(set.Keys) > maxKeys {
 		return nil, false, fmt.Errorf("has more than %d keys", maxKeys)
 	}
+
 	for _, raw := range set.Keys {
 		var key jose.JSONWebKey
 		if key.UnmarshalJSON(raw) != nil {
@@ -48,6 +49,7 @@ func ParseJWKS(text []byte) (keys []jose.JSONWebKey, symmetric bool, err error) 
 			keys = append(keys, jose.JSONWebKey{Key: public.Key, KeyID: key.KeyID, Algorithm: key.Algorithm})
 		}
 	}
+
 	if len(keys) == 0 {
 		err = fmt.Errorf("has no ECDSA key, Ed25519 key or RSA key of %d to %d bits for signatures", minRSABits,
 			maxRSABits)

@@ -95,6 +95,7 @@ func ParseHtpasswd(text string) (map[string]string, error) {
 			hashes[name] = hash
 		}
 	}
+
 	if len(hashes) == 0 {
 		return nil, errors.New("it has no users")
 	}

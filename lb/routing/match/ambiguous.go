@@ -53,10 +53,12 @@ func (t *table) mayKeepSlashes(r *Request, e *Entry) bool {
 	if e.Rule.HasFilter((*routing.Filter).AsksAuthorizer) {
 		return false
 	}
+
 	agrees := func(path []byte) bool {
 		second := t.findPath(r, path)
 		return second != nil && sameEffect(e.Rule, second.Rule)
 	}
+
 	// URL parsers take the first segment of "//a/b" for a host, and the path for
 	// "/b". A rewrite can move the slashes after the prefix to the start.
 	agreesWithoutHost := func(start int) bool {

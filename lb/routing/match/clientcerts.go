@@ -22,10 +22,12 @@ func (x *Index) ClientCertificates(l *Listener, name []byte) (all []*routing.Cli
 	add(l.Filters)
 	x.mu.RLock()
 	defer x.mu.RUnlock()
+
 	t := x.tables[scope{listener: l.Key}]
 	if t == nil || x.clientCertificates == 0 {
 		return all
 	}
+
 	for key, labels := range hostKeys(name) {
 		for e := range t.hosts[string(key)].all() {
 			if e.Rule.Closed != nil || (labels > 1 && e.Rule.Host != "") {

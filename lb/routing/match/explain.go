@@ -79,24 +79,30 @@ func (x *Index) Explain(method string, u *url.URL, header http.Header) ([]Explan
 }
 
 // ExplainFrom is [Index.Explain] for a connection from peer, if that is valid.
-func (x *Index) ExplainFrom(peer netip.Addr, method string, u *url.URL, header http.Header) ([]Explanation, error) {
+func (x *Index) ExplainFrom(
+	peer netip.Addr, method string, u *url.URL, header http.Header,
+) ([]Explanation, error) {
 	from := Origin{Address: peer, Chain: "unknown", HTTPS: u.Scheme != "http"}
 	if peer.IsValid() {
 		from.Chain = peer.String()
 	}
+
 	number, err := portOf(u)
 	if err != nil {
 		return nil, err
 	}
+
 	method, authority := cmp.Or(method, http.MethodGet), cmp.Or(header.Get("Host"), u.Host)
 	r, err := Parse([]byte(method), []byte(authority), []byte(u.RequestURI()), sentHeaders(header))
 	if err != nil {
 		return nil, fmt.Errorf("a gateway responds to this URL with 400: %w", err)
 	}
+
 	var all []Explanation
 	for _, f := range x.candidates(u.Hostname(), number) {
 		all = append(all, x.explain(f, u.Scheme, from, r))
 	}
+
 	unserved := func(e Explanation) int {
 		if e.Entry == nil && !e.ToHTTPS {
 			return 1
@@ -121,9 +127,11 @@ func portOf(u *url.URL) (uint16, error) {
 func (x *Index) candidates(host string, number uint16) []Frontend {
 	x.mu.RLock()
 	defer x.mu.RUnlock()
+
 	if a, err := netip.ParseAddr(host); err == nil && x.frontends[netip.AddrPortFrom(a, number)] != nil {
 		return slices.Clone(x.frontends[netip.AddrPortFrom(a, number)][:1])
 	}
+
 	var all []Frontend
 	for g := range maps.Values(x.gateways) {
 		for _, p := range g.Ports {
@@ -137,7 +145,10 @@ func (x *Index) candidates(host string, number uint16) []Frontend {
 }
 
 func (x *Index) explain(f Frontend, scheme string, from Origin, r Request) Explanation {
-	e := Explanation{Gateway: f.Gateway, Listener: x.Listener(f.Port, r.Host), Path: string(r.Path), From: from}
+	e := Explanation{
+		Gateway: f.Gateway, Listener: x.Listener(f.Port, r.Host), Path: string(r.Path),
+		From: from,
+	}
 	l := e.Listener
 	ranges := routing.Sources{Allow: f.Gateway.SourceRanges}
 	switch {
@@ -145,7 +156,8 @@ func (x *Index) explain(f Frontend, scheme string, from Origin, r Request) Expla
 		e.Why = fmt.Sprintf("%s is outside the gateway's source ranges", from.Address)
 		return e
 	case l == nil:
-		e.Why = fmt.Sprintf("no listener on port %d has a hostname that matches %s", f.Port.Number, r.Host)
+		e.Why = fmt.Sprintf("no listener on port %d has a hostname that matches %s",
+			f.Port.Number, r.Host)
 		if scheme == "http" {
 			e.Status = http.StatusNotFound
 		}
@@ -169,7 +181,8 @@ func (x *Index) explain(f Frontend, scheme string, from Origin, r Request) Expla
 		e.Status = routing.ToHTTPS.Status
 		e.Why = fmt.Sprintf("no rule matches, but an Ingress has TLS for %s", r.Host)
 	case found.Entry == nil:
-		e.Why = fmt.Sprintf("no route attached to listener %s matches host %s and this request", l.Name, r.Host)
+		e.Why = fmt.Sprintf("no route attached to listener %s matches host %s and this request",
+			l.Name, r.Host)
 		if l.Protocol == routing.HTTP || l.Protocol == routing.HTTPS {
 			e.Status = http.StatusNotFound
 		}
@@ -197,6 +210,7 @@ func (e *Entry) String() string {
 	} else if e.Rule.Host != "" && !e.Rule.Route.Ordered {
 		add("host %s", e.Rule.Host)
 	}
+
 	switch {
 	case e.Rule.Default:
 		add("default backend")
@@ -216,9 +230,11 @@ func (e *Entry) String() string {
 	if m.Method != "" {
 		add("method %s", m.Method)
 	}
+
 	for _, h := range m.Headers {
 		add("header %s", describeField(h))
 	}
+
 	for _, q := range m.Query {
 		add("query parameter %s", describeField(q))
 	}

@@ -89,6 +89,7 @@ func Parse(method, authority, target []byte, headers Headers) (r Request, err er
 	if !ok {
 		return r, errBadHost
 	}
+
 	sent, query, _ := bytes.Cut(target, []byte("?"))
 	r.Path, err = Normalize(sent)
 	r.Query = query
@@ -126,7 +127,9 @@ func (x *Index) Find(l *Listener, r *Request) (Result, error) {
 
 // FindInMesh is Find for a Service port and a client's namespace. It reports
 // false if no route applies to that client.
-func (x *Index) FindInMesh(p routing.ServicePort, namespace string, r *Request) (found Result, routed bool, err error) {
+func (x *Index) FindInMesh(
+	p routing.ServicePort, namespace string, r *Request,
+) (found Result, routed bool, err error) {
 	x.mu.RLock()
 	defer x.mu.RUnlock()
 	t := x.meshTable(p, namespace)
@@ -201,6 +204,7 @@ func (t *table) find(r *Request) (fallback Result) {
 	if len(t.ordered) > 0 {
 		return t.ordered[0].hosts.find(r)
 	}
+
 	for key, labels := range hostKeys(r.Host) {
 		h := t.hosts[string(key)]
 		if h == nil {
@@ -220,12 +224,14 @@ func (h *host) find(r *Request, labels int) Result {
 	if found := first(h.paths[string(r.Path)], r, labels); found.Entry != nil {
 		return found
 	}
+
 	var prefixed Result
 	for end := min(len(r.Path), h.longest); end >= 0 && prefixed.Entry == nil; end-- {
 		if end == len(r.Path) || r.Path[end] == '/' || h.stringLengths&lengthBit(end) != 0 {
 			prefixed = first(h.prefixes[string(r.Path[:end])], r, labels)
 		}
 	}
+
 	if found := first(h.patterns, r, labels); found.Entry != nil && (prefixed.Entry == nil || outranks(found.Entry, prefixed.Entry)) {
 		return found
 	}

@@ -58,6 +58,7 @@ func (s Screen) Withholds(name string) bool {
 	if s&PlainNames != 0 && !routing.PlainName(name) {
 		return true
 	}
+
 	if len(name) < len(claims) {
 		for _, c := range claims[len(name)] {
 			if routing.SameVariable(name, c.name) {
@@ -66,6 +67,7 @@ func (s Screen) Withholds(name string) bool {
 			}
 		}
 	}
+
 	// CGI turns it into HTTP_PROXY, which redirects the backend's own requests.
 	return routing.SameVariable(name, "proxy")
 }
@@ -95,11 +97,15 @@ func (o *Origin) Trace(g *routing.Gateway, l *Listener, sent Headers) {
 	if l.ClientCAs != "" {
 		o.Screen |= VerifiesClients
 	}
-	trusted := func(hops int) bool { return hops < g.TrustedHops || routing.Contains(g.TrustedProxies, o.Address) }
+
+	trusted := func(hops int) bool {
+		return hops < g.TrustedHops || routing.Contains(g.TrustedProxies, o.Address)
+	}
 	if !trusted(0) {
 		o.Screen |= Untrusted
 		return
 	}
+
 	chain := []string{o.Chain}
 	for rest := sent.Field(ForwardedFor); trusted(len(chain) - 1); {
 		var last string
@@ -110,6 +116,7 @@ func (o *Origin) Trace(g *routing.Gateway, l *Listener, sent Headers) {
 		}
 		o.Address, chain = a, append(chain, a.String())
 	}
+
 	slices.Reverse(chain)
 	o.Chain = strings.Join(chain, ", ")
 	switch _, scheme := cutLast(sent.Field(ForwardedProto)); strings.ToLower(scheme) {

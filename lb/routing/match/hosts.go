@@ -44,15 +44,18 @@ func Hostname(authority []byte) (name []byte, ok bool) {
 		}
 		name = name[:i]
 	}
+
 	name = bytes.TrimSuffix(name, []byte("."))
 	if len(name) > maxHost || (len(name) > 0 && (name[0] == '.' || name[len(name)-1] == '.')) {
 		return nil, false
 	}
+
 	inner := name
 	literal := len(name) > 2 && name[0] == '[' && name[len(name)-1] == ']'
 	if literal {
 		inner = name[1 : len(name)-1]
 	}
+
 	capitals := false
 	for _, c := range inner {
 		if !unreserved(c) && (c != ':' || !literal) {
@@ -60,6 +63,7 @@ func Hostname(authority []byte) (name []byte, ok bool) {
 		}
 		capitals = capitals || ('A' <= c && c <= 'Z')
 	}
+
 	if capitals {
 		name = bytes.ToLower(name)
 	}

@@ -56,7 +56,8 @@ func NewIndex() *Index {
 	return &Index{
 		gateways: map[routing.ID]*routing.Gateway{}, frontends: map[netip.AddrPort][]Frontend{},
 		lists: map[routing.ID][]*Listener{}, ports: map[Port]*port{},
-		routes: map[routing.ID]*Route{}, tables: map[scope]*table{}, parents: map[routing.ServicePort]int{},
+		routes: map[routing.ID]*Route{}, tables: map[scope]*table{},
+		parents: map[routing.ServicePort]int{},
 		filters: map[routing.ServicePort]*ServiceFilters{},
 	}
 }
@@ -68,8 +69,10 @@ func (x *Index) Apply(c routing.Change) {
 	if c.Route != nil {
 		route = compile(c.Route)
 	}
+
 	x.mu.Lock()
 	defer x.mu.Unlock()
+
 	switch key := c.Key(); key.Table {
 	case routing.Gateways:
 		x.setGateway(key.ID, c.Gateway)
@@ -87,13 +90,17 @@ func (x *Index) setGateway(id routing.ID, g *routing.Gateway) {
 		}
 		delete(x.gateways, id)
 	}
+
 	if g == nil {
 		return
 	}
+
 	x.gateways[id] = g
 	for address, f := range frontendsOf(g) {
 		// Two rows may briefly claim one address while it moves between them.
-		x.frontends[address] = insert(x.frontends[address], f, func(a, b Frontend) int { return compareIDs(a.Gateway.ID, b.Gateway.ID) })
+		x.frontends[address] = insert(x.frontends[address], f, func(a, b Frontend) int {
+			return compareIDs(a.Gateway.ID, b.Gateway.ID)
+		})
 	}
 }
 

@@ -33,15 +33,20 @@ func (x *Index) setListeners(id routing.ID, row *routing.Listeners) {
 			delete(x.ports, l.port)
 		}
 	}
+
 	delete(x.lists, id)
 	if row == nil {
 		return
 	}
+
 	for _, spec := range row.Listeners {
 		if spec.Protocol == routing.UDP {
 			continue
 		}
-		l := &Listener{Listener: spec, Key: routing.ListenerKey{Of: id, Name: spec.Name}, port: Port{row.Gateway, spec.Port}}
+		l := &Listener{
+			Listener: spec, Key: routing.ListenerKey{Of: id, Name: spec.Name},
+			port: Port{row.Gateway, spec.Port},
+		}
 		p := x.ports[l.port]
 		if p == nil {
 			p = &port{byHost: map[string][]*Listener{}}
@@ -92,10 +97,12 @@ func (x *Index) Listener(at Port, host []byte) *Listener {
 func (x *Index) Certificates(l *Listener, name []byte) (ids []routing.ID) {
 	x.mu.RLock()
 	defer x.mu.RUnlock()
+
 	t := x.tables[scope{listener: l.Key}]
 	if t == nil || len(t.certificates) == 0 {
 		return l.Certificates
 	}
+
 	for key, labels := range hostKeys(name) {
 		if key == nil {
 			ids = append(ids, l.Certificates...)

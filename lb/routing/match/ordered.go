@@ -31,6 +31,7 @@ func newVirtualHosts(entries []*Entry) *virtualHosts {
 			v.byDomain[domain] = append(v.byDomain[domain], e)
 		}
 	}
+
 	class := func(domain string) int {
 		switch {
 		case domain == "*":

@@ -25,6 +25,7 @@ func Normalize(path []byte) ([]byte, error) {
 	if len(path) == 0 || path[0] != '/' {
 		return nil, errBadPath
 	}
+
 	plain := true
 	for i, c := range path {
 		if c == '#' {
@@ -34,9 +35,11 @@ func Normalize(path []byte) ([]byte, error) {
 			plain = false
 		}
 	}
+
 	if plain {
 		return path, nil
 	}
+
 	decoded, err := decodeUnreserved(path)
 	if err != nil {
 		return nil, err
@@ -74,6 +77,7 @@ func unescape(text []byte) (c byte, ok bool) {
 	if len(text) < 3 {
 		return 0, false
 	}
+
 	for _, d := range text[1:3] {
 		switch {
 		case '0' <= d && d <= '9':
@@ -101,6 +105,7 @@ func resolveDots(path []byte) []byte {
 			directory = false
 		}
 	}
+
 	if directory {
 		out = append(out, '/')
 	}
@@ -115,6 +120,7 @@ func looseReadings(path []byte, decodable string) (readings [][]byte, err error)
 	if !bytes.ContainsAny(path, `%\;`) {
 		return nil, nil
 	}
+
 	bare := dropParameters(path)
 	decoded := decodeLoosely(path, decodable)
 	for _, loose := range [...][]byte{bare, decoded, decodeLoosely(bare, decodable), dropParameters(decoded)} {

@@ -28,6 +28,7 @@ func (e *Entry) EditPath(out, path []byte, edit *routing.PathEdit) ([]byte, bool
 	if !ok {
 		return nil, false
 	}
+
 	if len(out) == 0 || out[0] != '/' {
 		out = append([]byte{'/'}, out...)
 	}
@@ -92,10 +93,12 @@ func replaceAll(out, path []byte, pattern *regexp.Regexp, template string) ([]by
 				break
 			}
 		}
+
 		if len(out) > len(path)+maxGrowth {
 			return nil, false
 		}
 	}
+
 	out = append(out, path[done:]...)
 	return out, staysInside(out)
 }

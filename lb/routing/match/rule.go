@@ -87,6 +87,7 @@ func compile(row *routing.Route) *Route {
 			route.entries = append(route.entries, newEntry(rule, &matches[j]))
 		}
 	}
+
 	if row.Ordered {
 		route.hosts = newVirtualHosts(route.entries)
 	}
@@ -144,7 +145,9 @@ func (e *Entry) setUnknown() {
 	e.kind = byPattern
 	e.pattern = never
 	if r := e.Rule; r.Closed != nil || r.HasFilter((*routing.Filter).Restricts) {
-		closed := &routing.Closed{Status: http.StatusInternalServerError, Reason: "unknown match type", Guards: true}
+		closed := &routing.Closed{
+			Status: http.StatusInternalServerError, Reason: "unknown match type", Guards: true,
+		}
 		e.pattern = always
 		e.weight = math.MaxInt
 		e.Rule = &Rule{
@@ -275,11 +278,13 @@ func (e *Entry) accepts(r *Request) bool {
 	if m.GRPC != nil && !r.isGRPC() {
 		return false
 	}
+
 	for i := range m.Headers {
 		if h := &m.Headers[i]; !satisfies(r.Header(h.Name), h, e.fields[i]) {
 			return false
 		}
 	}
+
 	for i := range m.Query {
 		if q := &m.Query[i]; !satisfies(r.Parameter(q.Name), q, e.fields[len(m.Headers)+i]) {
 			return false

@@ -48,6 +48,7 @@ func (x *Index) setServiceFilters(old, route *Route) {
 			}
 		}
 	}
+
 	for _, p := range route.filteredPorts() {
 		if rows := slices.Clone(x.filters[p].rows()); !slices.Contains(rows, route) {
 			x.filters[p] = &ServiceFilters{Rows: insert(rows, route, compareRoutes)}

@@ -76,9 +76,11 @@ func (x *Index) setRoute(id routing.ID, route *Route) {
 		}
 		delete(x.routes, id)
 	}
+
 	if route == nil {
 		return
 	}
+
 	x.routes[id] = route
 	for _, p := range route.attachments() {
 		x.attach(route, p)
@@ -88,25 +90,32 @@ func (x *Index) setRoute(id routing.ID, route *Route) {
 func (x *Index) attach(route *Route, p routing.Parent) {
 	t := x.tables[scopeOf(p)]
 	if t == nil {
-		t = &table{hosts: map[string]*host{}, certificates: map[string][]certificate{}, tlsHosts: map[string]tlsHost{}}
+		t = &table{
+			hosts: map[string]*host{}, certificates: map[string][]certificate{},
+			tlsHosts: map[string]tlsHost{},
+		}
 		x.tables[scopeOf(p)] = t
 	}
+
 	t.attached++
 	if route.KeepForwarded {
 		t.keepingForwarded++
 		x.keepingForwarded.Add(1)
 	}
+
 	t.countTLSHosts(route, 1)
 	x.parents[p.Service]++
 	if route.Ordered {
 		t.ordered = insert(t.ordered, route, compareRoutes)
 	}
+
 	for key, e := range route.placed(p) {
 		if t.hosts[key] == nil {
 			t.hosts[key] = &host{}
 		}
 		t.hosts[key].add(e)
 	}
+
 	for key, id := range route.certificates() {
 		t.certificates[key] = insert(t.certificates[key], certificate{id, route}, func(a, b certificate) int { return compareRoutes(a.route, b.route) })
 	}
@@ -121,19 +130,23 @@ func (x *Index) detach(route *Route, p routing.Parent) {
 			delete(t.hosts, key)
 		}
 	}
+
 	for key := range route.certificates() {
 		without(t.certificates, key, func(c certificate) bool { return c.route == route })
 	}
+
 	t.ordered = slices.DeleteFunc(t.ordered, func(r *Route) bool { return r == route })
 	if route.KeepForwarded {
 		t.keepingForwarded--
 		x.keepingForwarded.Add(-1)
 	}
+
 	t.countTLSHosts(route, -1)
 	t.attached--
 	if t.attached == 0 {
 		delete(x.tables, scopeOf(p))
 	}
+
 	x.parents[p.Service]--
 	if x.parents[p.Service] == 0 {
 		delete(x.parents, p.Service)

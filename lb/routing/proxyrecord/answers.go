@@ -24,9 +24,11 @@ func (a *recentAnswers) add(r *Record) (isNew bool) {
 	if len(r.IPs) == 0 {
 		return false
 	}
+
 	if r.End.Sub(a.since).Abs() > answerLifetime {
 		*a = recentAnswers{since: r.End}
 	}
+
 	name := maphash.Bytes(answerSeed, r.Host)
 	for _, ip := range r.IPs {
 		pair := maphash.Comparable(answerSeed, [2]netip.Addr{r.Client.Addr(), ip})

@@ -17,10 +17,12 @@ func (r *Record) ParseDNS(message []byte) bool {
 	if len(message) < dnsHeader || binary.BigEndian.Uint16(message[4:]) == 0 {
 		return false
 	}
+
 	name, offset, err := dns.UnpackDomainName(message, dnsHeader)
 	if err != nil || offset+4 > len(message) {
 		return false
 	}
+
 	r.Host = append(r.Host[:0], name...)
 	r.Method = append(r.Method[:0], dns.Type(binary.BigEndian.Uint16(message[offset:])).String()...)
 	r.Status = -1
@@ -30,6 +32,7 @@ func (r *Record) ParseDNS(message []byte) bool {
 	if response := message[2]&0x80 != 0; !response {
 		return true
 	}
+
 	r.Status = int(message[3] & 0xf)
 	offset += 4
 	for i := range min(int(binary.BigEndian.Uint16(message[6:])), maxAnswers+maxCNAMEs) {

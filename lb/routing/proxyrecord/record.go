@@ -97,6 +97,7 @@ func CleanPath(target []byte) []byte {
 		}
 		target = rest[i:]
 	}
+
 	target = target[:min(len(target), maxPath)]
 	for i, c := range target {
 		if c == '?' || c == '#' || c == ';' {
@@ -124,12 +125,15 @@ func (r *Record) append(b []byte) []byte {
 	for _, n := range [...]int64{int64(r.Took), int64(r.ClientIdentity), int64(r.Status), int64(r.GRPC), int64(r.Retries), r.In, r.Out, int64(r.TTL)} {
 		b = binary.AppendVarint(b, n)
 	}
+
 	for _, a := range [...]netip.AddrPort{r.Client, r.Backend, r.Frontend} {
 		b = binary.AppendVarint(appendAddr(b, a.Addr()), int64(a.Port()))
 	}
+
 	for _, name := range r.names() {
 		b = appendText(b, *name, maxName)
 	}
+
 	b = appendText(b, r.Method, maxMethod)
 	b = appendText(b, r.Host, maxName)
 	b = appendText(b, r.Path, maxPath)
@@ -140,9 +144,11 @@ func (r *Record) append(b []byte) []byte {
 	for _, ip := range ips {
 		b = appendAddr(b, ip)
 	}
+
 	for _, name := range cnames {
 		b = appendText(b, name, maxName)
 	}
+
 	b = appendText(b, r.Detail, maxDetail)
 	binary.LittleEndian.PutUint16(b[start:], uint16(len(b)-start-2))
 	return b
@@ -189,6 +195,7 @@ func (d *decoder) record(r *Record, data []byte) bool {
 	if d.failed {
 		return false
 	}
+
 	r.Protocol = Protocol(head[0])
 	r.Ingress = head[1]&1 != 0
 	r.Denied = head[1]&2 != 0
@@ -203,19 +210,23 @@ func (d *decoder) record(r *Record, data []byte) bool {
 	for _, a := range [...]*netip.AddrPort{&r.Client, &r.Backend, &r.Frontend} {
 		*a = netip.AddrPortFrom(d.addr(), uint16(d.number()))
 	}
+
 	for _, name := range r.names() {
 		*name = d.name()
 	}
+
 	r.Method, r.Host, r.Path, r.TraceID = d.text(maxMethod), d.text(maxName), d.text(maxPath), d.text(32)
 	counts := d.take(2)
 	if d.failed || counts[0] > maxAnswers || counts[1] > maxCNAMEs {
 		return false
 	}
+
 	r.IPs = r.IPs[:0]
 	r.CNAMEs = r.CNAMEs[:0]
 	for range counts[0] {
 		r.IPs = append(r.IPs, d.addr())
 	}
+
 	for range counts[1] {
 		r.CNAMEs = append(r.CNAMEs, d.name())
 	}

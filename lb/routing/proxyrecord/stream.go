@@ -47,7 +47,10 @@ type Buffer struct {
 
 // NewBuffer returns a disabled Buffer.
 func NewBuffer() *Buffer {
-	return &Buffer{urgent: make(chan struct{}, 1), closed: make(chan struct{}), sending: make(chan struct{}, 1)}
+	return &Buffer{
+		urgent: make(chan struct{}, 1), closed: make(chan struct{}),
+		sending: make(chan struct{}, 1),
+	}
 }
 
 // Enable turns recording on or off.
@@ -74,6 +77,7 @@ func (b *Buffer) Add(r *Record) {
 	var scratch [512]byte
 	encoded := r.append(scratch[:0])
 	urgent := false
+
 	b.mu.Lock()
 	if b.spent.Load() < budget {
 		urgent = b.answers.add(r)
@@ -83,6 +87,7 @@ func (b *Buffer) Add(r *Record) {
 		b.lost.Add(1)
 	}
 	b.mu.Unlock()
+
 	// The agent needs an answer's names before it sees connections to its IPs.
 	// Waking it delays the response, so a repeated answer waits for the next frame.
 	if urgent {
@@ -99,6 +104,7 @@ func (b *Buffer) Send(ctx context.Context, write func(frame []byte) error) error
 	case <-ctx.Done():
 		return ctx.Err()
 	}
+
 	b.mu.Lock()
 	b.answers = recentAnswers{} // This may be another agent.
 	b.mu.Unlock()
@@ -112,9 +118,11 @@ func (b *Buffer) Send(ctx context.Context, write func(frame []byte) error) error
 				return err
 			}
 		}
+
 		if last {
 			return nil
 		}
+
 		select {
 		case <-tick.C:
 			refill = true
@@ -132,13 +140,16 @@ func (b *Buffer) Send(ctx context.Context, write func(frame []byte) error) error
 func (b *Buffer) frame(reused []byte, refill bool) []byte {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+
 	if refill {
 		b.spent.Store(0)
 	}
+
 	lost := min(b.lost.Swap(0), math.MaxUint32)
 	if len(b.data) == 0 && lost == 0 {
 		return reused[:0]
 	}
+
 	frame := binary.LittleEndian.AppendUint32(reused[:0], uint32(len(b.data)))
 	frame = append(binary.LittleEndian.AppendUint32(frame, uint32(lost)), b.data...)
 	b.data = b.data[:0]
@@ -178,15 +189,18 @@ func Read(stream io.Reader, sink Sink) error {
 		} else if err != nil {
 			return err
 		}
+
 		size := binary.LittleEndian.Uint32(head[:])
 		lost := uint64(binary.LittleEndian.Uint32(head[4:]))
 		if size > budget+maxRecord {
 			return fmt.Errorf("a frame has %d bytes, above the limit of %d", size, budget+maxRecord)
 		}
+
 		payload = slices.Grow(payload[:0], int(size))[:size]
 		if _, err := io.ReadFull(stream, payload); err != nil {
 			return err
 		}
+
 		cost := 0
 		for rest := payload; len(rest) > 0; {
 			if len(rest) < 2 || cost >= budget || int(binary.LittleEndian.Uint16(rest)) > len(rest)-2 {
@@ -201,6 +215,7 @@ func Read(stream io.Reader, sink Sink) error {
 			rest = rest[end:]
 			cost = cost + max(end, minCost)
 		}
+
 		sink.Flush(lost)
 		if now := time.Now(); paid.Before(now) {
 			paid = now

@@ -46,16 +46,21 @@ type Config struct {
 // calls lead for each term, with a context that ends with the term. Returning
 // from lead ends the term too. The leader key is released after lead returns,
 // so that a standby takes over at once.
-func Lead(ctx context.Context, store kvstore.Store, cfg Config, lead func(context.Context, *Term) error) error {
+func Lead(
+	ctx context.Context, store kvstore.Store, cfg Config,
+	lead func(context.Context, *Term) error,
+) error {
 	if cfg.Log == nil {
 		cfg.Log = slog.New(slog.DiscardHandler)
 	}
+
 	for delay := firstRetry; ; delay = min(2*delay, lastRetry) {
 		err := AwaitVacancy(ctx, store, LeaderKey)
 		start := time.Now()
 		if err == nil {
 			err = campaign(ctx, store, cfg, lead)
 		}
+
 		switch {
 		case ctx.Err() != nil:
 			return nil
@@ -67,6 +72,7 @@ func Lead(ctx context.Context, store kvstore.Store, cfg Config, lead func(contex
 		if err != nil && !errors.Is(err, kvstore.ErrConflict) {
 			cfg.Log.Warn("cannot publish the gateway configuration; retrying", "error", err)
 		}
+
 		select {
 		case <-time.After(delay):
 		case <-ctx.Done():
@@ -96,15 +102,20 @@ func AwaitVacancy(ctx context.Context, store kvstore.Store, key string) error {
 }
 
 // campaign serves one term. It returns ErrConflict if another candidate won.
-func campaign(ctx context.Context, store kvstore.Store, cfg Config, lead func(context.Context, *Term) error) error {
+func campaign(
+	ctx context.Context, store kvstore.Store, cfg Config,
+	lead func(context.Context, *Term) error,
+) error {
 	value, err := json.Marshal(map[string]string{"holder": cfg.Holder, "term": rand.Text()})
 	if err != nil {
 		return err
 	}
+
 	held, err := store.Hold(ctx, LeaderKey, value, leaseTTL)
 	if err != nil {
 		return fmt.Errorf("leader election: %w", err)
 	}
+
 	cfg.Log.Info("elected to publish the gateway configuration")
 	defer func() {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), releaseTimeout)

@@ -27,7 +27,8 @@ type marker struct {
 func newMarker() *marker {
 	return &marker{
 		routes: map[routing.ID]*routing.Route{}, users: map[routing.ServicePort][]routing.ID{},
-		restrictedBy: map[routing.ID][]routing.ServicePort{}, restricted: map[routing.ServicePort]int{},
+		restrictedBy: map[routing.ID][]routing.ServicePort{},
+		restricted:   map[routing.ServicePort]int{},
 	}
 }
 
@@ -54,6 +55,7 @@ func (m *marker) mark(changes []routing.Change) []routing.Change {
 			rest = append(rest, c)
 		}
 	}
+
 	stale := map[routing.ID]struct{}{}
 	for port, before := range was {
 		if before != (m.restricted[port] > 0) {
@@ -62,12 +64,14 @@ func (m *marker) mark(changes []routing.Change) []routing.Change {
 			}
 		}
 	}
+
 	for i, c := range rest {
 		if c.Route != nil {
 			delete(stale, c.Route.ID)
 			rest[i].Route = m.marked(c.Route)
 		}
 	}
+
 	byName := func(a, b routing.ID) int { return cmp.Compare(a.String(), b.String()) }
 	for _, id := range slices.SortedFunc(maps.Keys(stale), byName) {
 		rest = append(rest, routing.Change{Route: m.marked(m.routes[id])})
@@ -91,7 +95,9 @@ func latest(changes []routing.Change) []routing.Change {
 
 // note replaces a row, which is nil if it is gone, and returns what to store. It
 // records in was whether the ports that it affects were restricted at first.
-func (m *marker) note(id routing.ID, r *routing.Route, was map[routing.ServicePort]bool) *routing.Route {
+func (m *marker) note(
+	id routing.ID, r *routing.Route, was map[routing.ServicePort]bool,
+) *routing.Route {
 	count := func(delta int) {
 		for _, port := range m.restrictedBy[id] {
 			if _, seen := was[port]; !seen {
@@ -107,13 +113,16 @@ func (m *marker) note(id routing.ID, r *routing.Route, was map[routing.ServicePo
 	delete(m.restrictedBy, id)
 	if old := m.routes[id]; old != nil {
 		for _, port := range portsOf(old) {
-			m.users[port] = slices.DeleteFunc(m.users[port], func(user routing.ID) bool { return user == id })
+			m.users[port] = slices.DeleteFunc(m.users[port], func(user routing.ID) bool {
+				return user == id
+			})
 			if len(m.users[port]) == 0 {
 				delete(m.users, port)
 			}
 		}
 		delete(m.routes, id)
 	}
+
 	switch {
 	case r == nil:
 	case r.OnlyFilters():
@@ -143,7 +152,8 @@ func storable(r *routing.Route) *routing.Route {
 
 	closed := *r
 	closed.Filters = []routing.Filter{{Respond: &routing.Respond{
-		Status: http.StatusServiceUnavailable, Body: "route is invalid\n", Closed: "its policies are too large",
+		Status: http.StatusServiceUnavailable, Body: "route is invalid\n",
+		Closed: "its policies are too large",
 	}}}
 	return &closed
 }
@@ -169,6 +179,7 @@ func (m *marker) marked(r *routing.Route) *routing.Route {
 	if len(m.restricted) == 0 || m.routes[r.ID] != r {
 		return r
 	}
+
 	out := r
 	for i := range r.Rules {
 		var marks []routing.Filter
@@ -177,13 +188,16 @@ func (m *marker) marked(r *routing.Route) *routing.Route {
 				marks = append(marks, routing.Filter{ServiceFilters: &port})
 			}
 		}
+
 		if marks == nil {
 			continue
 		}
+
 		if out == r {
 			out = new(*r)
 			out.Rules = slices.Clone(r.Rules)
 		}
+
 		rule := &out.Rules[i]
 		rule.Filters = slices.Concat(marks, rule.Filters)
 		if rule.Canary != nil { // Only its backends' filters run.
@@ -193,6 +207,7 @@ func (m *marker) marked(r *routing.Route) *routing.Route {
 			}
 		}
 	}
+
 	if out != r {
 		closeIfTooLarge(out, r.Restricts())
 	}
@@ -205,7 +220,9 @@ func closeIfTooLarge(r *routing.Route, guards bool) {
 	if _, err := (routing.Change{Route: r}).Encode(); err == nil {
 		return
 	}
-	closed := &routing.Closed{Status: http.StatusServiceUnavailable, Reason: "too large: split it", Guards: guards}
+	closed := &routing.Closed{
+		Status: http.StatusServiceUnavailable, Reason: "too large: split it", Guards: guards,
+	}
 	for i := range r.Rules {
 		if rule := &r.Rules[i]; len(rule.Filters) > 0 && rule.Filters[0].ServiceFilters != nil {
 			rule.Closed = closed

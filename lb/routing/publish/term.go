@@ -53,7 +53,8 @@ type Term struct {
 func newTerm(store kvstore.Store, revision int64, log *slog.Logger, ended <-chan struct{}) *Term {
 	first := make(chan struct{})
 	return &Term{
-		store: store, fence: []kvstore.Condition{{Key: LeaderKey, Revision: revision}}, log: log, ended: ended,
+		store: store, fence: []kvstore.Condition{{Key: LeaderKey, Revision: revision}},
+		log: log, ended: ended,
 		wake: make(chan struct{}, 1), next: first, last: first,
 	}
 }
@@ -79,10 +80,12 @@ func (t *Term) Apply(ops []kvstore.Op) {
 	if len(ops) == 0 {
 		return
 	}
+
 	replaced := make(map[string]bool, len(ops))
 	for _, op := range ops {
 		replaced[op.Key] = true
 	}
+
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	// A transaction must not have a key twice.
@@ -172,6 +175,7 @@ func differences(existing []kvstore.Entry, desired []kvstore.Op) (ops []kvstore.
 	for _, entry := range existing {
 		stale[entry.Key] = entry.Value
 	}
+
 	for _, op := range desired {
 		if op.Kind == kvstore.OpPut {
 			if !bytes.Equal(stale[op.Key], op.Value) {
@@ -186,6 +190,7 @@ func differences(existing []kvstore.Entry, desired []kvstore.Op) (ops []kvstore.
 	for key := range stale {
 		ops = append(ops, kvstore.Op{Kind: kvstore.OpDelete, Key: key})
 	}
+
 	rank := func(op kvstore.Op) int {
 		key, _ := routing.ParseKey(op.Key) // Malformed keys go first.
 		return slices.Index(deletionOrder, key.Table)

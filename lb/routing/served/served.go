@@ -83,7 +83,9 @@ type Reporter struct {
 
 // NewReporter returns a Reporter that writes nothing until Set is called.
 func NewReporter(store kvstore.Store, log *slog.Logger) *Reporter {
-	return &Reporter{store: store, log: log, changed: make(chan struct{}, 1), gone: map[netip.Addr]bool{}}
+	return &Reporter{
+		store: store, log: log, changed: make(chan struct{}, 1), gone: map[netip.Addr]bool{},
+	}
 }
 
 // Set replaces the report. It never blocks.
@@ -91,15 +93,18 @@ func (r *Reporter) Set(report Report) {
 	report.Served = slices.SortedFunc(slices.Values(report.Served), netip.Addr.Compare)
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	last := r.report
 	if last != nil {
 		for _, a := range last.Served {
 			r.gone[a] = true
 		}
 	}
+
 	for _, a := range slices.Concat(report.Served, report.Others) {
 		delete(r.gone, a)
 	}
+
 	// Others is not compared, so that a new Gateway makes only one node read etcd.
 	r.report = &Report{Served: report.Served, Unserved: report.Unserved}
 	if !reflect.DeepEqual(last, r.report) {
@@ -137,13 +142,16 @@ func (r *Reporter) Run(ctx context.Context) error {
 func (r *Reporter) wanted() map[string]bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	want := map[string]bool{markKey: true}
 	for a := range r.gone {
 		want[keyOf(a)] = false
 	}
+
 	for _, a := range r.report.Unserved {
 		want[keyOf(a)] = false
 	}
+
 	for _, a := range r.report.Served {
 		want[keyOf(a)] = true
 	}
@@ -155,10 +163,12 @@ func (r *Reporter) write(ctx context.Context, want map[string]bool) error {
 	if err != nil {
 		return err
 	}
+
 	has := map[string]bool{}
 	for _, e := range entries {
 		has[e.Key] = true
 	}
+
 	var ops []kvstore.Op
 	for key, exists := range want {
 		switch {
@@ -169,17 +179,21 @@ func (r *Reporter) write(ctx context.Context, want map[string]bool) error {
 			ops = append(ops, kvstore.Op{Kind: kvstore.OpDelete, Key: key})
 		}
 	}
+
 	if !has[markKey] { // last, because it makes missing records count
 		ops = append(ops, kvstore.Op{Kind: kvstore.OpPut, Key: markKey, Value: []byte(Value)})
 	}
+
 	const maxOps = 128 // see kvstore.Store.Txn
 	for chunk := range slices.Chunk(ops, maxOps) {
 		if err := r.store.Txn(ctx, nil, chunk); err != nil {
 			return err
 		}
 	}
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	for a := range r.gone {
 		if exists, handled := want[keyOf(a)]; handled && !exists {
 			delete(r.gone, a)

@@ -160,6 +160,8 @@ func (a *Attempt) credit() {
 
 func (a *Attempt) judge(o Outcome) {
 	e := a.endpoint
+
+	// Both the headers and the end may lead here, but an attempt counts only once.
 	stage := a.stage.Swap(judged)
 	switch {
 	case stage == judged:
@@ -255,6 +257,7 @@ func (a *Attempt) reportToCluster(result results.Result, late bool) (excused boo
 	if c == nil {
 		return false
 	}
+
 	if result < results.Failed {
 		c.Answers.Add(1)
 		if !port.results.Watching() {
@@ -263,7 +266,8 @@ func (a *Attempt) reportToCluster(result results.Result, late bool) (excused boo
 	}
 
 	report := results.Report{
-		Kind: a.query.kind(), Result: result, Began: a.query.Arrived, Silent: c.Answers.Load() == a.answers, Late: late,
+		Kind: a.query.kind(), Result: result, Began: a.query.Arrived,
+		Silent: c.Answers.Load() == a.answers, Late: late,
 	}
 	return port.results.Record(c, report, port.table.now())
 }

@@ -46,6 +46,7 @@ func (p *Port) tryEject(e *Endpoint, only *results.Scope) bool {
 	} else {
 		length = p.serviceEjection(e, only == nil)
 	}
+
 	if length < 0 {
 		return false
 	}
@@ -70,6 +71,8 @@ func (p *Port) serviceEjection(e *Endpoint, full bool) time.Duration {
 	o := &p.current.Load().Options
 	all := len(p.endpoints)
 	allowed := all * o.MaxEjected / 100
+
+	// For a small port, the percentage would round down to no ejections.
 	if all >= 2 && o.MaxEjected > 0 {
 		allowed = max(1, allowed)
 	}
@@ -84,9 +87,11 @@ func (p *Port) serviceEjection(e *Endpoint, full bool) time.Duration {
 			}
 		}
 	}
+
 	if ejected >= allowed || all < 2 {
 		return -1
 	}
+
 	if !e.restoredAt.IsZero() && p.table.now().Sub(e.restoredAt) > maxEjection {
 		e.multiplier = 0 // It has been healthy for a long time.
 	}

@@ -207,8 +207,9 @@ func (e *Endpoint) slowStartFraction(slow time.Duration, now time.Time) float64 
 // Health returns the current health state.
 func (e *Endpoint) Health() Health {
 	h := Health{
-		Quarantined: e.row.Load().Quarantined, Ejected: e.ejectedUntil.Load() != 0, Ejections: e.ejections.Load(),
-		Failing: max(e.Base().history.inARow.Load(), e.consecutiveFailures.Load()) >= failingFrom || e.isSilentForAll(),
+		Quarantined: e.row.Load().Quarantined, Ejected: e.ejectedUntil.Load() != 0,
+		Ejections: e.ejections.Load(),
+		Failing:   max(e.Base().history.inARow.Load(), e.consecutiveFailures.Load()) >= failingFrom || e.isSilentForAll(),
 	}
 	if reason := e.unhealthy.Load(); reason != nil {
 		h.Unhealthy, h.Reason = true, *reason
@@ -224,12 +225,15 @@ func (e *Endpoint) SetHealthy(healthy bool, reason string) {
 	} else {
 		e.unhealthy.Store(&reason)
 	}
+
 	if was == healthy {
 		return
 	}
+
 	p := e.port
 	p.table.mu.RLock()
 	defer p.table.mu.RUnlock()
+
 	if healthy {
 		p.mu.Lock()
 		e.since = p.table.now()

@@ -35,7 +35,9 @@ func (p *Port) steer(current *plan, e *Endpoint, q *Query) *Endpoint {
 	if !q.Hashed {
 		chance = p.table.random()
 	}
-	request := results.Request{Kind: q.kind(), Retry: len(q.Tried) > 0, Chance: float64(chance>>11) / (1 << 53)}
+	request := results.Request{
+		Kind: q.kind(), Retry: len(q.Tried) > 0, Chance: float64(chance>>11) / (1 << 53),
+	}
 
 	var other *Endpoint
 	elsewhere := func(avoid results.Set) *results.Cluster {

@@ -46,6 +46,7 @@ func (p *pool) name() string { return p.ClusterShare.Cluster }
 func (f *fastest) update(port *Port, plan *plan) (starting bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	o := &port.Route().Options
 	old := f.pools
 	f.pools = nil
@@ -65,6 +66,7 @@ func (f *fastest) update(port *Port, plan *plan) (starting bool) {
 			}
 		}
 	}
+
 	distance := func(p *pool) (n int) {
 		if !p.Local {
 			n = 1 + slices.Index(port.byRTT, p.name())
@@ -74,7 +76,9 @@ func (f *fastest) update(port *Port, plan *plan) (starting bool) {
 		}
 		return n
 	}
-	slices.SortFunc(f.pools, func(a, b *pool) int { return cmp.Or(a.Rank-b.Rank, distance(a)-distance(b)) })
+	slices.SortFunc(f.pools, func(a, b *pool) int {
+		return cmp.Or(a.Rank-b.Rank, distance(a)-distance(b))
+	})
 	if !f.fixed {
 		order := make([]*latency.Cluster, len(f.pools))
 		for i, p := range f.pools {
@@ -95,6 +99,7 @@ func (p *pool) fill(port *Port, plan *plan, share lb.ClusterShare) (starting boo
 	if !share.Local {
 		p.RTT = port.table.lastRTT(share.Cluster)
 	}
+
 	var weights []float64
 	slowStart := port.Route().Options.SlowStart
 	now := port.table.now()
@@ -105,6 +110,7 @@ func (p *pool) fill(port *Port, plan *plan, share lb.ClusterShare) (starting boo
 			starting = starting || weight < 1
 		}
 	}
+
 	p.sequence = interleave(weights)
 	return starting
 }
@@ -115,15 +121,20 @@ func (f *fastest) pick(plan *plan, q *Query, now time.Duration) *Endpoint {
 	caller := q.Caller
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	for i := f.first(plan); i < len(f.pools); i++ {
 		p := f.pools[i]
 		if plan.avoids(p.endpoints[0]) {
 			continue
 		}
-		failedThere := p.Limited() && slices.ContainsFunc(tried, func(e *Endpoint) bool { return e.pool == p })
+
+		failedThere := p.Limited() && slices.ContainsFunc(tried, func(e *Endpoint) bool {
+			return e.pool == p
+		})
 		if failedThere || !p.Admits(now, caller, f.chance.Float64()) {
 			continue
 		}
+
 		if len(tried) == 0 {
 			// Bytes across zones are billed, so no probe leaves a zone that keeps up.
 			other := f.pools[i+1+p.Probe(now, f.chance.Float64())]
@@ -131,6 +142,7 @@ func (f *fastest) pick(plan *plan, q *Query, now time.Duration) *Endpoint {
 				p = other
 			}
 		}
+
 		if e := p.best(tried, now, f.chance); e != nil {
 			f.advance(now)
 			p.counts[0]++

@@ -36,6 +36,7 @@ func (p *Port) Pick(q *Query) (*Endpoint, error) {
 	if errors.Is(err, ErrForbidden) {
 		q.Guard.Refused(e.address)
 	}
+
 	if err != nil {
 		return nil, err
 	}
@@ -105,11 +106,13 @@ func (p *plan) find(q *Query, accept func(*Endpoint) bool) *Endpoint {
 	if !q.Hashed && len(p.all) > 0 {
 		chance.Seed(p.all[0].port.table.random(), 0)
 	}
+
 	for range min(4*len(p.sequence), 32) {
 		if e := p.at(chance.Uint64()); accept(e) {
 			return e
 		}
 	}
+
 	for _, list := range [][]*Endpoint{p.preferred, p.fallback} {
 		if i := slices.IndexFunc(list, accept); i >= 0 {
 			return list[i]

@@ -73,6 +73,7 @@ func (e *Endpoint) extendStreak(kind results.Kind) {
 	if e.base != nil {
 		e.base.history.inARow.Add(1)
 	}
+
 	if !full {
 		return
 	}

@@ -52,6 +52,7 @@ func (a *Attempt) noteLateError(o Outcome, answered bool) {
 	if age > lateErrorTime && !e.history.breaksAgain(now) {
 		return
 	}
+
 	e.history.late.set(now, age)
 	if o != Rejected && o != Throttled {
 		port.late.set(now, age)

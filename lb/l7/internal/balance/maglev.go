@@ -16,6 +16,7 @@ func maglev(endpoints []*Endpoint, weights []float64) []uint16 {
 	if len(endpoints) == 0 {
 		return nil
 	}
+
 	size := maglevSizes[0]
 	for _, s := range maglevSizes {
 		size = s
@@ -23,21 +24,25 @@ func maglev(endpoints []*Endpoint, weights []float64) []uint16 {
 			break
 		}
 	}
+
 	most := 0.0
 	for _, w := range weights {
 		most = max(most, w)
 	}
+
 	type walk struct{ at, skip uint64 }
 	walks := make([]walk, len(endpoints))
 	for i, e := range endpoints {
 		name := e.realAddress().String()
 		walks[i] = walk{xxhash.Sum64String(name) % uint64(size), xxhash.Sum64String("skip "+name)%uint64(size-1) + 1}
 	}
+
 	const free = maxEndpoints
 	table := make([]uint16, size)
 	for i := range table {
 		table[i] = free
 	}
+
 	credit := make([]float64, len(endpoints))
 	for filled := 0; ; {
 		for i := range walks {

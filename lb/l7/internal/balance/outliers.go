@@ -54,6 +54,7 @@ func (s *streaks) record(o *routing.Outliers, outcome Outcome) (eject bool) {
 	if outcome == Neutral {
 		return false
 	}
+
 	if o.SplitLocal {
 		local := outcome == Failure || outcome == Broken
 		count(&s.local, local, o.LocalErrors)
@@ -61,6 +62,7 @@ func (s *streaks) record(o *routing.Outliers, outcome Outcome) (eject bool) {
 			return eject
 		}
 	}
+
 	count(&s.errors, outcome.Failed() || outcome == ServerError, o.Errors)
 	count(&s.gateway, outcome.Failed(), o.GatewayErrors)
 	return eject

@@ -74,7 +74,10 @@ func newPlan(r *lb.Route, all []*Endpoint, own string, near []string, now time.T
 func (in planInputs) plan(avoid results.Set) *plan {
 	r := in.route
 	all := in.all
-	p := &plan{algorithm: r.Options.Algorithm, all: all, inputs: in, avoided: avoid, strict: r.Options.StrictFailover}
+	p := &plan{
+		algorithm: r.Options.Algorithm, all: all, inputs: in, avoided: avoid,
+		strict: r.Options.StrictFailover,
+	}
 	p.reserve = inReserve(&r.Options, all)
 	p.markUsable()
 
@@ -92,10 +95,14 @@ func (in planInputs) plan(avoid results.Set) *plan {
 	}
 
 	// Once all preferred endpoints have been tried, healthy fallbacks come first.
-	slices.SortStableFunc(p.fallback, func(a, b *Endpoint) int { return cmp.Compare(a.condition(), b.condition()) })
+	slices.SortStableFunc(p.fallback, func(a, b *Endpoint) int {
+		return cmp.Compare(a.condition(), b.condition())
+	})
 	p.sequence = interleave(weights)
 	p.maglev = sync.OnceValue(func() []uint16 { return maglev(p.preferred, weights) })
 	p.bySession = sync.OnceValue(func() map[uint64]*Endpoint { return sessionIndex(all) })
+
+	// Build the table here, so that no request waits for it.
 	if r.Options.Algorithm == lb.Hashed {
 		p.maglev()
 	}
@@ -170,6 +177,7 @@ func (p *plan) untried(tried []*Endpoint, start uint64) (*Endpoint, error) {
 			return e, nil
 		}
 	}
+
 	// Unhealthy backends fail many requests. Retrying those on dead nodes would
 	// turn prompt errors into timeouts.
 	lastResort := p.condition <= drained || p.condition == nodeDown
@@ -187,17 +195,21 @@ func interleave(weights []float64) []uint16 {
 	if len(weights) == 0 {
 		return nil
 	}
+
 	counts := countsOf(weights)
 	type turn struct {
 		at    float64
 		index int
 	}
+
+	// Spread each index evenly over the range from 0 to 1, and merge them by position.
 	var turns []turn
 	for i, n := range counts {
 		for k := range n {
 			turns = append(turns, turn{(float64(k) + 0.5) / float64(n), i})
 		}
 	}
+
 	slices.SortFunc(turns, func(a, b turn) int {
 		return cmp.Or(cmp.Compare(a.at, b.at), cmp.Compare(a.index, b.index))
 	})
@@ -219,9 +231,11 @@ func countsOf(weights []float64) []int {
 		sum += w
 		equal = equal && math.Abs(w-weights[0]) < 1e-9
 	}
+
 	if equal {
 		return counts
 	}
+
 	length := max(maxSequence, len(weights))
 	rest := make([]float64, len(weights))
 	left := length
@@ -231,10 +245,13 @@ func countsOf(weights []float64) []int {
 		rest[i] = exact - float64(counts[i])
 		left -= counts[i]
 	}
+
+	// Rounding down has left turns over. The largest remainders get them.
 	order := make([]int, len(weights))
 	for i := range order {
 		order[i] = i
 	}
+
 	slices.SortStableFunc(order, func(a, b int) int { return cmp.Compare(rest[b], rest[a]) })
 	for _, i := range order[:max(0, min(left, len(order)))] {
 		counts[i]++

@@ -57,7 +57,10 @@ type Port struct {
 }
 
 func newPort(t *Table, r *lb.Route) *Port {
-	p := &Port{table: t, key: r.Port, gone: make(chan struct{}), endpoints: map[netip.AddrPort]*Endpoint{}}
+	p := &Port{
+		table: t, key: r.Port, gone: make(chan struct{}),
+		endpoints: map[netip.AddrPort]*Endpoint{},
+	}
 	p.current.Store(r)
 	p.plan.Store(emptyPlan)
 	// Keep proxies that start together from all choosing the same backend first.
@@ -75,14 +78,17 @@ func addressOf(key lb.TargetKey) netip.AddrPort { return netip.AddrPortFrom(key.
 func (p *Port) put(target *lb.Target, first bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	e := p.endpoints[addressOf(target.TargetKey)]
+
+	address := addressOf(target.TargetKey)
+	e := p.endpoints[address]
 	if e == nil {
-		e = p.newEndpoint(addressOf(target.TargetKey))
+		e = p.newEndpoint(address)
 		if !first {
 			e.since = p.table.now()
 		}
-		p.endpoints[addressOf(target.TargetKey)] = e
+		p.endpoints[address] = e
 	} else if was := e.row.Load(); was.Quarantined && !target.Quarantined {
+		// A backend that leaves quarantine gets a slow start too.
 		e.since = p.table.now()
 	}
 	e.row.Store(target)
@@ -91,7 +97,8 @@ func (p *Port) put(target *lb.Target, first bool) {
 
 func (p *Port) newEndpoint(address netip.AddrPort) *Endpoint {
 	return &Endpoint{
-		port: p, address: address, removed: make(chan struct{}), reach: new(reachability), history: new(history),
+		port: p, address: address, removed: make(chan struct{}), reach: new(reachability),
+		history: new(history),
 	}
 }
 
@@ -117,10 +124,12 @@ func (p *Port) remove(e *Endpoint) {
 func (p *Port) rebuild() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	all := make([]*Endpoint, 0, len(p.endpoints))
 	for _, e := range p.endpoints {
 		all = append(all, e)
 	}
+
 	// A hash needs the same order in every cluster, and alias IDs differ between them.
 	slices.SortFunc(all, func(a, b *Endpoint) int {
 		return cmp.Or(a.realAddress().Compare(b.realAddress()), cmp.Compare(a.Target().Cluster, b.Target().Cluster))
@@ -135,10 +144,12 @@ func (p *Port) rebuild() {
 		}
 		plan.fastest, plan.starting = p.fastest, p.fastest.update(p, plan) || plan.starting
 	}
+
 	p.plan.Store(plan)
 	if p.ejected > 0 || plan.starting {
 		p.needTicks()
 	}
+
 	for _, v := range p.variants {
 		v.follow(p)
 		v.rebuild()
@@ -181,6 +192,7 @@ func (p *Port) tick(now time.Time) bool {
 	p.budget.tick(now)
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	again := false
 	if p.ejected > 0 {
 		for _, e := range p.endpoints {
@@ -196,6 +208,7 @@ func (p *Port) tick(now time.Time) bool {
 			}
 		}
 	}
+
 	if p.plan.Load().starting && now.Sub(p.refreshed) >= slowStartStep {
 		p.refreshed = now
 		again = true

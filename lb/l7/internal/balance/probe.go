@@ -20,7 +20,9 @@ func (p *Port) probe(current *plan, e *Endpoint, q *Query) *Endpoint {
 	}
 
 	keys := q.habitKeys()
-	call := results.Candidate{Keys: keys, Silent: base.habits.SilentKey(keys), Session: q.Only != nil}
+	call := results.Candidate{
+		Keys: keys, Silent: base.habits.SilentKey(keys), Session: q.Only != nil,
+	}
 	if call.Silent == 0 {
 		return e
 	}
@@ -52,6 +54,7 @@ func (a *Attempt) endProbe(o Outcome) {
 		probe.Missed(o == Abandoned, port.table.now())
 		return
 	}
+
 	proof, since := probe.Answered(port.table.now())
 	for _, answered := range proof {
 		port.habits.Correct(answered.Keys, since)

@@ -67,8 +67,10 @@ func (e *Endpoint) timedOut(identity uint32) bool {
 	r := e.reach
 	o := &e.port.Route().Options
 	now := e.port.table.now()
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	history := r.clients[identity]
 	admitted := history.admitted
 	history.timeouts++
@@ -78,6 +80,7 @@ func (e *Endpoint) timedOut(identity uint32) bool {
 		history.admitted, history.until = false, now.Add(ejectionTime(o, history.ejections))
 		r.until.Store(max(r.until.Load(), history.until.UnixNano()))
 	}
+
 	r.set(identity, history)
 	for _, other := range r.clients {
 		if other.admitted && other.timeouts == 0 {

@@ -123,6 +123,7 @@ func (p *Port) plannedShares() (shares map[string]float64, reason, code string) 
 func (f *fastest) shares(now time.Duration) (shares map[string]float64, reason string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	f.advance(now)
 	// An unused cluster keeps its window, but is no reason for the shares.
 	total := 0
@@ -132,6 +133,7 @@ func (f *fastest) shares(now time.Duration) (shares map[string]float64, reason s
 			leads[f.leader(i)] = true
 		}
 	}
+
 	for i, p := range f.pools {
 		picks := p.counts[0] + p.counts[1]
 		total += picks
@@ -143,6 +145,7 @@ func (f *fastest) shares(now time.Duration) (shares map[string]float64, reason s
 			reason = "least latency: " + p.name() + " is slower with more requests"
 		}
 	}
+
 	shares = map[string]float64{}
 	if reason != "" && total > 0 {
 		for _, p := range f.pools {
@@ -152,6 +155,7 @@ func (f *fastest) shares(now time.Duration) (shares map[string]float64, reason s
 		}
 		return shares, reason
 	}
+
 	reason = ""
 	for i, p := range f.pools {
 		if leader := f.pools[f.leader(i)]; p.Share > 0 {
@@ -161,6 +165,7 @@ func (f *fastest) shares(now time.Duration) (shares map[string]float64, reason s
 			}
 		}
 	}
+
 	if reason == "" {
 		return nil, ""
 	}

@@ -27,6 +27,7 @@ func inReserve(o *lb.L7Options, all []*Endpoint) (clusters []string) {
 	if len(used) == 0 {
 		return nil
 	}
+
 	for _, c := range decision.Clusters {
 		if c.Rank > used[0].Rank || (o.StrictFailover && c.Rank < used[0].Rank) {
 			clusters = append(clusters, c.Cluster)

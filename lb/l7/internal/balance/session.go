@@ -35,6 +35,7 @@ func (p *Port) Resume(id uint64, identity uint32, lastResort bool) *Endpoint {
 	if e == nil {
 		return nil
 	}
+
 	t := e.Target()
 	c := e.condition()
 	switch {

@@ -24,14 +24,18 @@ type division struct {
 // divide lets [lb.Decide] choose among the clusters, and divides each cluster's
 // share among its usable endpoints. Those that the Service's trafficDistribution
 // excludes get none.
-func divide(r *lb.Route, all []*Endpoint, usable []bool, own string, near []string, now time.Time) division {
+func divide(
+	r *lb.Route, all []*Endpoint, usable []bool, own string, near []string, now time.Time,
+) division {
 	o := &r.Options
 	d := division{shares: make([]float64, len(all)), cluster: make([]int, len(all))}
 	var candidates []lb.Candidate
 	var warmest []float64 // the highest slow start fraction of each candidate
 	for i, e := range all {
 		row := e.Target()
-		at := slices.IndexFunc(candidates, func(c lb.Candidate) bool { return c.Cluster == row.Cluster })
+		at := slices.IndexFunc(candidates, func(c lb.Candidate) bool {
+			return c.Cluster == row.Cluster
+		})
 		if at < 0 {
 			at = len(candidates)
 			candidates = append(candidates, lb.Candidate{Cluster: row.Cluster, Local: row.Cluster == own})
@@ -70,6 +74,7 @@ func divide(r *lb.Route, all []*Endpoint, usable []bool, own string, near []stri
 		}
 		sizes[d.cluster[i]] += d.shares[i]
 	}
+
 	for i := range all {
 		if c := &d.Clusters[d.cluster[i]]; d.shares[i] > 0 {
 			d.starting = d.starting || (c.Share > 0 && d.shares[i] < 1)

@@ -26,7 +26,9 @@ type Place struct {
 // Place returns the path itself as a place. Ports that share a backend share it.
 func (p Path) Place() Place {
 	t := p.Endpoint.Target()
-	return Place{Cluster: t.Cluster, Node: t.Node, Address: p.Endpoint.address, Identity: p.Identity}
+	return Place{
+		Cluster: t.Cluster, Node: t.Node, Address: p.Endpoint.address, Identity: p.Identity,
+	}
 }
 
 // Silence is the finding that a place does not answer packets.
@@ -103,6 +105,7 @@ func (e *Endpoint) isSilentForAll() (silent bool) {
 
 	e.reach.mu.Lock()
 	defer e.reach.mu.Unlock()
+
 	for identity, history := range e.reach.clients {
 		if !history.admitted {
 			continue
@@ -121,10 +124,12 @@ func (p *Port) avoidSilence(current *plan, e *Endpoint, q *Query) *Endpoint {
 	if s == nil {
 		return e
 	}
+
 	found, _ := s.covering(Path{e, q.Identity})
 	if found == nil {
 		return e
 	}
+
 	if found.wanted.Load() == nil {
 		found.wanted.Store(&Path{e, q.Identity})
 	}

@@ -60,7 +60,8 @@ type service struct {
 func NewTable() *Table {
 	start := time.Now()
 	return &Table{
-		now: time.Now, elapsed: func() time.Duration { return time.Since(start) }, random: rand.Uint64,
+		now: time.Now, elapsed: func() time.Duration { return time.Since(start) },
+		random:    rand.Uint64,
 		frontends: map[netip.AddrPort]versioned[lb.Frontend]{}, services: map[lb.PortKey]*service{},
 		clients: map[netip.Addr]versioned[*Pod]{}, rtts: map[string]versioned[time.Duration]{},
 		change: make(chan struct{}),
@@ -71,16 +72,22 @@ func NewTable() *Table {
 func (t *Table) Apply(updates []state.Update) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
+	// A port is rebuilt once per batch, however many of its targets change.
 	touched := map[*Port]struct{}{}
 	for i := range updates {
 		t.applyUpdate(&updates[i], touched)
 	}
+
 	for p := range touched {
 		p.rebuild()
 	}
+
 	if slices.ContainsFunc(updates, changesClients) {
 		t.indexHidden()
 	}
+
+	// Wake everything that waits for a change.
 	close(t.change)
 	t.change = make(chan struct{})
 }
@@ -203,6 +210,7 @@ func (t *Table) pruneStale(touched map[*Port]struct{}) {
 			t.dropRoute(key)
 		}
 	}
+
 	deleteStale(t.frontends, t.generation)
 	deleteStale(t.clients, t.generation)
 	deleteStale(t.rtts, t.generation)
@@ -240,6 +248,7 @@ func (t *Table) Tick(now time.Time) {
 	ports := t.ticking
 	t.ticking = nil
 	t.tickMu.Unlock()
+
 	for _, p := range ports {
 		if p.tick(now) {
 			t.mu.RLock()
@@ -297,7 +306,9 @@ func (t *Table) portsWith(wanted func(*lb.Route) bool) []*Port {
 			list = append(list, s.live)
 		}
 	}
-	slices.SortFunc(list, func(a, b *Port) int { return cmp.Compare(a.key.String(), b.key.String()) })
+	slices.SortFunc(list, func(a, b *Port) int {
+		return cmp.Compare(a.key.String(), b.key.String())
+	})
 	return list
 }
 

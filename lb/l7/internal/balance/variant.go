@@ -65,12 +65,14 @@ func (e *Endpoint) Base() *Endpoint {
 func (p *Port) follow(base *Port) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	p.current.Store(override(*base.Route(), p.variant.Balancing))
 	for address, e := range p.endpoints {
 		if base.endpoints[address] != e.base {
 			p.remove(e)
 		}
 	}
+
 	for address, original := range base.endpoints {
 		e := p.endpoints[address]
 		if e == nil {
@@ -94,6 +96,7 @@ func override(r lb.Route, b *routing.Balancing) *lb.Route {
 		o.HashCookie = ""
 		o.HashClient = false
 	}
+
 	if out := b.Outliers; out != nil {
 		// These remain in use for the ejections of one client identity.
 		o.OutlierFailures = localLimit(out)

@@ -98,6 +98,7 @@ func (a *Attempt) judgeWait(stage uint32) Wait {
 			blamed.endStreak()
 		}
 	}
+
 	if beforeHeaders && !overdue {
 		cluster.NoteSilence(results.Silence{Began: q.Arrived, Answers: a.answers, Unusual: unusual, NoDeadline: q.NoDeadline})
 	}
@@ -136,6 +137,7 @@ func (a *Attempt) learnAnswer() {
 	if a.silence.longest.Load() != 0 {
 		a.silence.longest.Store(0) // The wait for the first data is no pause.
 	}
+
 	if a.familiar {
 		return
 	}
@@ -157,6 +159,7 @@ func (a *Attempt) learnEnd(stage uint32) {
 	if stage == waiting {
 		a.recognize()
 	}
+
 	a.silence.end(port.table)
 	if stage != streaming {
 		a.learnAnswer()

@@ -73,6 +73,7 @@ func (l *Listener) set(listener, conns bool) {
 	for _, conn := range l.conns {
 		err = errors.Join(err, filter(conn, conns))
 	}
+
 	if errors.Is(err, unix.EPERM) {
 		l.t.Skip("this kernel lets only root filter a TCP socket")
 	}
@@ -91,6 +92,7 @@ func filter(conn syscall.Conn, drop bool) error {
 	if !drop {
 		keep.K = ^uint32(0)
 	}
+
 	_ = raw.Control(func(fd uintptr) { // It fails if the connection is closed.
 		err = unix.SetsockoptSockFprog(int(fd), unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, &unix.SockFprog{Len: 1, Filter: &keep})
 	})

@@ -55,10 +55,12 @@ func Open(
 	} else if bytes.HasPrefix(r.Field("content-type"), []byte("application/grpc")) {
 		kind.protocol = exchange.GRPC
 	}
+
 	backend, err := p.take(ctx, env, e, pod, kind)
 	if err != nil {
 		return nil, err
 	}
+
 	b := &bridge{backend: backend, client: client, address: e.Address().String()}
 	b.Conn, b.far = net.Pipe()
 	return b, nil
@@ -130,9 +132,12 @@ func (b *bridge) serve(ctx context.Context, start []byte) {
 		_, _ = io.WriteString(b.far, "HTTP/1.1 400 Bad Request\r\nConnection: close\r\nContent-Length: 0\r\n\r\n")
 		return
 	}
+
 	b.owesContinue = hasOption(r.Header, "Expect", "100-continue")
 	var sent atomic.Bool
-	trace := &httptrace.ClientTrace{WroteHeaders: func() { sent.Store(true) }, Got1xxResponse: b.forwardInterim}
+	trace := &httptrace.ClientTrace{
+		WroteHeaders: func() { sent.Store(true) }, Got1xxResponse: b.forwardInterim,
+	}
 	response, err := b.backend.RoundTrip(b.outgoing(r).WithContext(httptrace.WithClientTrace(ctx, trace)))
 	if err != nil {
 		b.unprocessed.Store(!sent.Load() || unprocessed(err))
@@ -239,6 +244,7 @@ func (b *bridge) respond(method string, r *http.Response) error {
 	if err := b.copyBody(r.Body, chunked); err != nil || !chunked {
 		return err
 	}
+
 	var end strings.Builder
 	_ = endToEnd(r.Trailer).Write(&end) // It is a buffer.
 	_, err := io.WriteString(b.far, "0\r\n"+end.String()+"\r\n")

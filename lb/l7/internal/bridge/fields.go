@@ -55,6 +55,7 @@ func target(in *http.Request, address string) *url.URL {
 	}
 	u := in.URL
 	return &url.URL{
-		Scheme: "http", Host: address, Path: u.Path, RawPath: u.RawPath, RawQuery: u.RawQuery, ForceQuery: u.ForceQuery,
+		Scheme: "http", Host: address, Path: u.Path, RawPath: u.RawPath, RawQuery: u.RawQuery,
+		ForceQuery: u.ForceQuery,
 	}
 }

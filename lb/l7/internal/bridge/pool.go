@@ -78,14 +78,17 @@ func (p *pool) take(
 	if p.private {
 		limit = 0 // Its client sends one request at a time.
 	}
+
 	waits := false
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	for {
 		freed := p.nextFreed()
 		if b := p.reserve(kind); b != nil {
 			return b, nil
 		}
+
 		switch {
 		case p.dialing[kind]: // Wait for it: it will have many slots.
 		case limit <= 0 || p.open < limit || p.evict(kind):
@@ -98,10 +101,12 @@ func (p *pool) take(
 			defer func() { p.waiting-- }()
 		}
 		p.mu.Unlock()
+
 		select {
 		case <-freed:
 		case <-ctx.Done():
 		}
+
 		p.mu.Lock()
 		if ctx.Err() != nil {
 			return nil, ErrOverflow
@@ -153,6 +158,7 @@ func (p *pool) add(
 	p.dialing[kind] = true
 	p.mu.Unlock()
 	b, err := p.dial(ctx, env, e, pod, kind)
+
 	p.mu.Lock()
 	delete(p.dialing, kind)
 	defer p.signal()
@@ -174,12 +180,14 @@ func (p *pool) dial(
 	if err != nil {
 		return nil, err
 	}
+
 	socket := newPrefaceConn(raw)
 	pingAfter := env.Limits.UpstreamSilence
 	socket.acks = env.Silence.Follow(raw, balance.Path{Endpoint: e, Identity: pod.Identity})
 	if kind.protocol == exchange.GRPC {
 		pingAfter = grpcPingInterval
 	}
+
 	transport := &http.Transport{
 		DialContext:            func(context.Context, string, string) (net.Conn, error) { return socket, nil },
 		Protocols:              new(http.Protocols),
@@ -187,7 +195,8 @@ func (p *pool) dial(
 		MaxResponseHeaderBytes: int64(env.Limits.AnswerHeaderBytes),
 		ExpectContinueTimeout:  continueWait,
 		HTTP2: &http.HTTP2Config{
-			SendPingTimeout: pingAfter, PingTimeout: pingTimeout, MaxReceiveBufferPerStream: responseWindow,
+			SendPingTimeout: pingAfter, PingTimeout: pingTimeout,
+			MaxReceiveBufferPerStream: responseWindow,
 		},
 	}
 	transport.Protocols.SetUnencryptedHTTP2(true)
@@ -196,13 +205,16 @@ func (p *pool) dial(
 		socket.Close()
 		return nil, exchange.GreetingError(err, kind.tls)
 	}
+
 	if err = conn.Reserve(); err == nil {
 		err = socket.wait(ctx, env.Limits.UpstreamGreeting)
 	}
+
 	if err != nil {
 		conn.Close()
 		return nil, exchange.GreetingError(err, kind.tls)
 	}
+
 	b := &backend{ClientConn: conn, connKind: kind, acks: socket.acks}
 	b.idle = time.AfterFunc(time.Hour, func() {
 		p.mu.Lock()

@@ -94,12 +94,14 @@ func selects(types []string, contentType string) bool {
 	if media == "" || media == "text/event-stream" || strings.HasPrefix(media, "application/grpc") {
 		return false
 	}
+
 	if len(types) == 0 {
 		if strings.HasSuffix(media, "+json") || strings.HasSuffix(media, "+xml") {
 			return true
 		}
 		types = commonTypes
 	}
+
 	return slices.ContainsFunc(types, func(t string) bool {
 		if prefix, wildcard := strings.CutSuffix(t, "*"); wildcard {
 			return prefix == "*/" || (len(media) > len(prefix) && strings.EqualFold(media[:len(prefix)], prefix))

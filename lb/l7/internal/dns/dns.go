@@ -67,9 +67,11 @@ func checkQuery(v queryPolicy, query []byte) (allowed bool, refusal []byte) {
 	if readable && m.Opcode == dns.OpcodeQuery && len(m.Question) == 1 {
 		said.Query = m.Question[0].Name
 	}
+
 	if v.Allows(&said) {
 		return true, nil
 	}
+
 	v.Refused()
 	if readable {
 		refusal = rejection(v, &m, said.Query)
@@ -84,6 +86,7 @@ func (p *Proxy) admitResponse(v queryPolicy, response []byte) []byte {
 	if m.Unpack(response) != nil || !m.Response || len(m.Question) != 1 {
 		return response
 	}
+
 	var addresses []netip.Addr
 	var ttl time.Duration
 	for _, record := range m.Answer {
@@ -93,11 +96,13 @@ func (p *Proxy) admitResponse(v queryPolicy, response []byte) []byte {
 			}
 		}
 	}
+
 	if err := v.Admit(m.Question[0].Name, addresses, min(ttl, maxTTL)+Grace); isOverShare(err) {
 		return overShareResponse(&m)
 	} else if err != nil {
 		p.Log.Warn("failed to allow the addresses of a DNS name", "name", m.Question[0].Name, "error", err)
 	}
+
 	m.Compress = true
 	if withoutECH(&m) && v.HasServerNames() {
 		if packed, err := m.Pack(); err == nil {
@@ -132,7 +137,9 @@ func withoutECH(m *dns.Msg) (changed bool) {
 	for _, record := range m.Answer {
 		if r, ok := record.(*dns.HTTPS); ok {
 			before := len(r.Value)
-			r.Value = slices.DeleteFunc(r.Value, func(v dns.SVCBKeyValue) bool { return v.Key() == dns.SVCB_ECHCONFIG })
+			r.Value = slices.DeleteFunc(r.Value, func(v dns.SVCBKeyValue) bool {
+				return v.Key() == dns.SVCB_ECHCONFIG
+			})
 			changed = changed || len(r.Value) < before
 		}
 	}

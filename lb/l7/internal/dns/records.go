@@ -16,10 +16,13 @@ func (p *Proxy) record(v *gate.Verdict, from netip.AddrPort, message []byte, den
 }
 
 // recordWithReason is record with the reason why the proxy has dropped the query.
-func (p *Proxy) recordWithReason(v *gate.Verdict, from netip.AddrPort, message []byte, denied bool, reason string) {
+func (p *Proxy) recordWithReason(
+	v *gate.Verdict, from netip.AddrPort, message []byte, denied bool, reason string,
+) {
 	if !p.Records.Admit() {
 		return
 	}
+
 	r := proxyrecord.Record{
 		Protocol: proxyrecord.DNSOverUDP, Redirected: true, Denied: denied, End: time.Now(),
 		Client: netip.AddrPortFrom(from.Addr(), 0), ClientIdentity: uint32(v.PodIdentity),
@@ -28,6 +31,7 @@ func (p *Proxy) recordWithReason(v *gate.Verdict, from netip.AddrPort, message [
 	if !r.ParseDNS(message) {
 		return
 	}
+
 	if v.Protocol == policy.TCP {
 		r.Protocol = proxyrecord.DNSOverTCP
 	}

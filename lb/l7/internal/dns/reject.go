@@ -37,7 +37,8 @@ func overShareResponse(original *dns.Msg) []byte {
 	response.RecursionAvailable = original.RecursionAvailable
 	if opt := original.IsEdns0(); opt != nil {
 		response.SetEdns0(opt.UDPSize(), opt.Do()).IsEdns0().Option = []dns.EDNS0{&dns.EDNS0_EDE{
-			InfoCode: dns.ExtendedErrorCodeOther, ExtraText: "the pod has used up its share of FQDN addresses",
+			InfoCode:  dns.ExtendedErrorCodeOther,
+			ExtraText: "the pod has used up its share of FQDN addresses",
 		}}
 	}
 	packed, _ := response.Pack() // Without a response the client times out.

@@ -52,6 +52,7 @@ func (p *Proxy) ServeTCP(ctx context.Context, conn net.Conn, from netip.AddrPort
 			}
 		}
 	}
+
 	if half, ok := onward.(*net.TCPConn); ok {
 		half.CloseWrite()
 	}

@@ -35,9 +35,11 @@ const (
 func (p *Proxy) Listen(ctx context.Context, addresses []netip.Addr) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	if p.sockets == nil {
 		p.sockets = map[netip.Addr][]*net.UDPConn{}
 	}
+
 	for _, a := range addresses {
 		for len(p.sockets[a]) < readers() && !p.closed {
 			config := net.ListenConfig{Control: shareAndFreeBind}
@@ -118,6 +120,7 @@ func (p *Proxy) serve(ctx context.Context, r *request, at netip.Addr, reply func
 		}
 		return
 	}
+
 	server, err := p.Dial(ctx, "udp", from)
 	if err != nil {
 		p.Log.Debug("failed to forward a DNS query", "client", from, "error", err)
@@ -129,6 +132,7 @@ func (p *Proxy) serve(ctx context.Context, r *request, at netip.Addr, reply func
 	if len(r.query) > maxQuestion {
 		r.query = bytes.Clone(r.query[:maxQuestion]) // Padding must not take memory while it waits.
 	}
+
 	server.SetDeadline(time.Now().Add(responseTimeout))
 	answered := false
 	for evicted := r.setServer(server); err == nil && !evicted && !answered; {
@@ -141,6 +145,7 @@ func (p *Proxy) serve(ctx context.Context, r *request, at netip.Addr, reply func
 			reply(response) // The client discards a wrong ID.
 		})
 	}
+
 	switch evicted := r.setServer(nil); {
 	case answered:
 	case evicted:
@@ -162,6 +167,7 @@ func receive(conn net.Conn, use func([]byte)) error {
 			return err
 		}
 	}
+
 	buffer := buffers.Get().(*[dns.MaxMsgSize]byte)
 	defer buffers.Put(buffer)
 	n, err := conn.Read(buffer[:])

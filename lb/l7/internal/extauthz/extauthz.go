@@ -76,28 +76,34 @@ func (c *Client) Request(ctx context.Context, check *Check) (*http.Request, erro
 	if c.invalid != nil {
 		return nil, c.invalid
 	}
+
 	for name := range check.Header {
 		if name == partialBody || !c.sends(strings.ToLower(name)) {
 			delete(check.Header, name)
 		}
 	}
+
 	if c.config.MaxBody > 0 {
 		check.Header.Set(partialBody, strconv.FormatBool(check.Partial))
 	}
+
 	build := c.httpRequest
 	if c.config.GRPC {
 		build = c.grpcRequest
 	}
+
 	r, err := build(check)
 	if err != nil {
 		return nil, err
 	}
+
 	for _, h := range c.config.AddHeaders {
 		r.Header.Set(h.Name, h.Value)
 		if strings.EqualFold(h.Name, "host") {
 			r.Host = h.Value
 		}
 	}
+
 	// Without values, neither is sent. The first keeps net/http from adding its
 	// own, and the second lets it retry on a connection that the server has closed.
 	for _, name := range [...]string{"User-Agent", "Idempotency-Key"} {
@@ -154,7 +160,8 @@ func (c *Client) compile(list []routing.NameMatch) (n names) {
 			if pattern, err := regexp.Compile("^(?:" + m.Value + ")$"); err == nil && m.Type == routing.Regex {
 				n = append(n, pattern.MatchString)
 			} else {
-				c.invalid = fmt.Errorf("the %s match %q for header names is invalid", m.Type, m.Value)
+				c.invalid = fmt.Errorf("the %s match %q for header names is invalid",
+					m.Type, m.Value)
 			}
 		}
 	}
@@ -174,7 +181,9 @@ func replacing(name string) exchange.EditOp {
 // so the headers that describe it are dropped.
 func deny(status int, headers []exchange.Edit, body []byte) Decision {
 	if len(body) == 0 || len(body) > routing.MaxPage {
-		body, headers = nil, slices.DeleteFunc(headers, func(e exchange.Edit) bool { return describesBody(e.Name) })
+		body, headers = nil, slices.DeleteFunc(headers, func(e exchange.Edit) bool {
+			return describesBody(e.Name)
+		})
 	}
 	return Decision{Status: status, Response: headers, Body: body}
 }

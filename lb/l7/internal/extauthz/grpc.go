@@ -45,11 +45,13 @@ func (c *Client) grpcRequest(check *Check) (*http.Request, error) {
 	if check.SNI != "" {
 		attributes.TlsSession = &auth.AttributeContext_TLSSession{Sni: text(check.SNI)}
 	}
+
 	message := &auth.CheckRequest{Attributes: attributes}
 	frame, err := proto.MarshalOptions{}.MarshalAppend(make([]byte, prefixSize), message)
 	if err != nil {
 		return nil, fmt.Errorf("encoding the check: %w", err)
 	}
+
 	binary.BigEndian.PutUint32(frame[1:], uint32(len(frame)-prefixSize))
 	service := c.config.Backend.Service
 	header := http.Header{"Content-Type": {"application/grpc"}, "Te": {"trailers"}}
@@ -61,6 +63,7 @@ func (c *Client) attributes(check *Check) *auth.AttributeContext_HttpRequest {
 	for name, values := range check.Header {
 		headers[strings.ToLower(name)] = text(strings.Join(values, ","))
 	}
+
 	for name, value := range map[string]string{
 		":authority": check.Host, ":method": check.Method, ":path": check.Target, ":scheme": check.Scheme,
 	} {
@@ -68,11 +71,14 @@ func (c *Client) attributes(check *Check) *auth.AttributeContext_HttpRequest {
 			headers[name] = text(value)
 		}
 	}
+
 	if check.Size > 0 && c.sends("content-length") {
 		headers["content-length"] = strconv.FormatInt(check.Size, 10)
 	}
+
 	return &auth.AttributeContext_HttpRequest{
-		Id: strconv.FormatUint(rand.Uint64(), 10), Method: check.Method, Scheme: check.Scheme, Host: text(check.Host),
+		Id: strconv.FormatUint(rand.Uint64(), 10), Method: check.Method, Scheme: check.Scheme,
+		Host: text(check.Host),
 		Path: text(check.Target), Protocol: check.Protocol, Headers: headers,
 		Size: check.Size, Body: text(string(check.Body)), RawBody: check.Body,
 	}
@@ -83,7 +89,8 @@ func text(s string) string { return strings.ToValidUTF8(s, "!") }
 
 func address(a netip.AddrPort) *core.Address {
 	return &core.Address{Address: &core.Address_SocketAddress{SocketAddress: &core.SocketAddress{
-		Address: a.Addr().String(), PortSpecifier: &core.SocketAddress_PortValue{PortValue: uint32(a.Port())},
+		Address:       a.Addr().String(),
+		PortSpecifier: &core.SocketAddress_PortValue{PortValue: uint32(a.Port())},
 	}}}
 }
 
@@ -96,7 +103,8 @@ func readResponse(response *http.Response) (*auth.CheckResponse, error) {
 	case len(frame) > prefixSize+maxResponse:
 		return nil, fmt.Errorf("the server's response has more than %d bytes", maxResponse)
 	case response.StatusCode != http.StatusOK || status != "0":
-		return nil, fmt.Errorf("the call ended with HTTP status %d and gRPC status %.8q", response.StatusCode, status)
+		return nil, fmt.Errorf("the call ended with HTTP status %d and gRPC status %.8q",
+			response.StatusCode, status)
 	}
 	message := new(auth.CheckResponse)
 	if len(frame) < prefixSize || frame[0] != 0 || int(binary.BigEndian.Uint32(frame[1:])) != len(frame)-prefixSize ||
@@ -106,7 +114,9 @@ func readResponse(response *http.Response) (*auth.CheckResponse, error) {
 	return message, nil
 }
 
-func (c *Client) grpcDecision(response *http.Response, has func(string) bool) (d Decision, err error) {
+func (c *Client) grpcDecision(
+	response *http.Response, has func(string) bool,
+) (d Decision, err error) {
 	message, err := readResponse(response)
 	switch denied := message.GetDeniedResponse(); {
 	case err != nil:
@@ -120,6 +130,7 @@ func (c *Client) grpcDecision(response *http.Response, has func(string) bool) (d
 	if d.Request, err = requestEdits(ok.GetHeaders(), has); err != nil {
 		return d, err
 	}
+
 	d.Request, d.Query = removeHeaders(d.Request, ok.GetHeadersToRemove()), newQueryEdit(ok)
 	d.Response, err = responseEdits(ok.GetResponseHeadersToAdd())
 	return d, err
@@ -139,10 +150,12 @@ func editOf(h *core.HeaderValueOption) (exchange.Edit, error) {
 		Op: exchange.Set, Name: strings.ToLower(h.GetHeader().GetKey()),
 		Value: strings.Trim(cmp.Or(h.GetHeader().GetValue(), string(h.GetHeader().GetRawValue())), " \t"),
 	}
+
 	//lint:ignore SA1019 ext_authz still relies on it, because append_action's default means "replace" here.
 	if h.GetAppend().GetValue() {
 		e.Op = exchange.Add
 	}
+
 	switch {
 	case strings.HasPrefix(e.Name, ":"):
 		return exchange.Edit{}, nil
@@ -152,7 +165,9 @@ func editOf(h *core.HeaderValueOption) (exchange.Edit, error) {
 	return e, nil
 }
 
-func requestEdits(headers []*core.HeaderValueOption, has func(string) bool) (edits []exchange.Edit, _ error) {
+func requestEdits(
+	headers []*core.HeaderValueOption, has func(string) bool,
+) (edits []exchange.Edit, _ error) {
 	for _, h := range headers {
 		e, err := editOf(h)
 		switch action := h.GetAppendAction(); {

@@ -32,10 +32,12 @@ func (c *Client) httpDecision(response *http.Response) (Decision, error) {
 	if status == http.StatusOK {
 		return c.httpAdmission(response.Header), nil
 	}
+
 	body, err := io.ReadAll(io.LimitReader(response.Body, routing.MaxPage+1))
 	if err != nil {
 		return Decision{}, fmt.Errorf("reading the server's response: %w", err)
 	}
+
 	return deny(status, copyHeaders(nil, response.Header, replacing, func(name string) bool {
 		return len(c.denied) == 0 || c.denied.match(name) ||
 			name == "location" || name == "www-authenticate" || describesBody(name)
@@ -50,6 +52,7 @@ func (c *Client) httpAdmission(from http.Header) (d Decision) {
 			d.Request = append(d.Request, exchange.Edit{Op: exchange.Remove, Name: m.Value})
 		}
 	}
+
 	set := func(string) exchange.EditOp { return exchange.Set }
 	d.Request = copyHeaders(d.Request, from, set, func(name string) bool {
 		if describesResponse(name) {
@@ -61,6 +64,7 @@ func (c *Client) httpAdmission(from http.Header) (d Decision) {
 	for _, list := range from.Values(headersToRemove) {
 		d.Request = removeHeaders(d.Request, strings.Split(list, ","))
 	}
+
 	d.Response = copyHeaders(nil, from, func(string) exchange.EditOp { return exchange.Add }, func(name string) bool {
 		return c.admitted.match(name) && !describesBody(name)
 	})

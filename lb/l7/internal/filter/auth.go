@@ -33,12 +33,14 @@ func newExternalTransport(t *routing.BackendTLS) *http.Transport {
 	if t.CAs == "" && !t.Unverified {
 		config.RootCAs = publicca.Pool()
 	}
+
 	if !t.Unverified && len(t.DNSNames)+len(t.URIs) > 0 { // They replace the URL's host.
 		config.InsecureSkipVerify = true
 		config.VerifyConnection = func(s tls.ConnectionState) error {
 			return verifyNames(s.PeerCertificates, config.RootCAs, t)
 		}
 	}
+
 	return &http.Transport{
 		DialContext: dialExternal, TLSClientConfig: config, TLSHandshakeTimeout: authTimeout,
 		DisableCompression: true, MaxIdleConnsPerHost: 64, IdleConnTimeout: sideIdle,
@@ -163,6 +165,7 @@ func (a *forwardAuth) copyHeaders(r *request, from http.Header) {
 	for _, name := range a.ResponseHeaders {
 		replace(name, name)
 	}
+
 	for _, h := range a.RenamedHeaders {
 		replace(h.Name, h.Value)
 	}
@@ -185,6 +188,7 @@ func (a *forwardAuth) send(ctx context.Context, r *request) (*http.Response, err
 	if err != nil {
 		return nil, err
 	}
+
 	edited := exchange.Plan{Screen: r.plan.Screen, Request: slices.Clip(r.plan.Request)}
 	// ingress-nginx's names, and those that servers written for Traefik read.
 	uri := r.uri()
@@ -200,9 +204,11 @@ func (a *forwardAuth) send(ctx context.Context, r *request) (*http.Response, err
 	} {
 		edited.Request = append(edited.Request, exchange.Edit{Op: exchange.Set, Name: h[0], Value: h[1]})
 	}
+
 	if edited.Screen == nil {
 		edited.Screen = onlyEdited{}
 	}
+
 	for _, h := range a.Headers {
 		switch name, value := strings.ToLower(h.Name), strings.Trim(r.expand(h.Value), " \t"); {
 		case name == "host":
@@ -211,6 +217,7 @@ func (a *forwardAuth) send(ctx context.Context, r *request) (*http.Response, err
 			edited.Request = append(edited.Request, setOrRemove(name, value))
 		}
 	}
+
 	request.Header = editedHeaders(r.message, &edited)
 	request = request.WithContext(context.WithValue(request.Context(), onBehalfKey{}, r.conn))
 	if a.server != nil {
@@ -219,6 +226,7 @@ func (a *forwardAuth) send(ctx context.Context, r *request) (*http.Response, err
 	if b == nil {
 		return externalServers().RoundTrip(request)
 	}
+
 	to, ok := b.destination(r, exchange.HTTP1)
 	if !ok {
 		return nil, unreachable(b)

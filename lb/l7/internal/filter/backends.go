@@ -56,6 +56,7 @@ func hasState(b *routing.Backend) bool { return b.Balancing != nil || b.External
 func (s *backendStates) set(id routing.ID, route *routing.Route, table *balance.Table) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	old := s.byRoute[id]
 	kept := map[stateKey]*backendState{}
 	if route != nil {
@@ -68,14 +69,17 @@ func (s *backendStates) set(id routing.ID, route *routing.Route, table *balance.
 			}
 		}
 	}
+
 	for key, state := range old {
 		if kept[key] == nil {
 			state.release()
 		}
 	}
+
 	if s.byRoute == nil {
 		s.byRoute = map[routing.ID]map[stateKey]*backendState{}
 	}
+
 	s.byRoute[id] = kept
 	if len(kept) == 0 {
 		delete(s.byRoute, id)
@@ -111,8 +115,10 @@ func (s *backendState) variantOf(base *balance.Port, b *routing.Balancing) *bala
 	if v := slot.Load(); v != nil && v.Base() == base {
 		return v
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	old := slot.Load()
 	switch {
 	case s.released:
@@ -139,10 +145,12 @@ func (c *Conn) portOf(ctx context.Context, b *backend, mayBlock bool) (port *bal
 			return port
 		}
 	}
+
 	state := c.f.backends.of(b)
 	if state != nil && state.external != nil && mayBlock && !c.inMesh() {
 		port = state.external.current(ctx, c.f)
 	}
+
 	if state == nil || port == nil || b.Balancing == nil {
 		return port
 	}
@@ -156,9 +164,11 @@ func (r *rule) prepareBackend(i int) {
 	if r.Session != nil || r.Canary != nil {
 		b.tag = tagOf(r.Backends, i, r.Canary != nil)
 	}
+
 	if b.External == "" {
 		return
 	}
+
 	r.blocks = true // for DNS
 	if b.TLS != nil && b.TLS.Hostname == "" {
 		// Servers outside tend to select their certificate by SNI.

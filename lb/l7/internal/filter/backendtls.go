@@ -37,14 +37,18 @@ func (f *Filters) tlsFor(b *backend, certificate routing.ID, app lb.AppProtocol)
 	if b.External != "" {
 		certificate = routing.ID{} // A route's author must not choose who sees the Gateway's.
 	}
+
 	certificate = cmp.Or(b.TLS.ClientCertificate, certificate)
 	if c := b.tls.Load(); c != nil && c.certificate == certificate && c.app == app {
 		return c.config
 	}
+
 	t := b.TLS
 	key := sha256.Sum256(fmt.Appendf(nil, "%q %q %q %q %t %t %q %q", t.Hostname, t.DNSNames, t.URIs, t.CAs, t.Unverified,
 		t.AnyName, certificate, app))
-	config := f.backendTLS.get(key, func() *tls.Config { return f.newBackendConfig(t, certificate, app) })
+	config := f.backendTLS.get(key, func() *tls.Config {
+		return f.newBackendConfig(t, certificate, app)
+	})
 	b.tls.Store(&boundConfig{certificate, app, config})
 	return config
 }
@@ -74,27 +78,35 @@ func (c *backendConfigs) forget(key [sha256.Size]byte) {
 
 var alpn = map[lb.AppProtocol][]string{lb.AppHTTP1: {"http/1.1"}, lb.AppHTTP2: {"h2"}}
 
-func (f *Filters) newBackendConfig(t *routing.BackendTLS, certificate routing.ID, app lb.AppProtocol) *tls.Config {
+func (f *Filters) newBackendConfig(
+	t *routing.BackendTLS, certificate routing.ID, app lb.AppProtocol,
+) *tls.Config {
 	cfg := &tls.Config{
-		MinVersion: tls.VersionTLS12, ServerName: t.Hostname, NextProtos: alpn[app], InsecureSkipVerify: t.Unverified,
+		MinVersion: tls.VersionTLS12, ServerName: t.Hostname, NextProtos: alpn[app],
+		InsecureSkipVerify: t.Unverified,
 	}
 	if certificate != (routing.ID{}) {
 		cfg.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
 			return f.certificates.get(certificate)
 		}
 	}
+
 	if t.Unverified {
 		return cfg
 	}
+
 	roots := poolOf(t.CAs)
 	if t.CAs == "" {
 		roots = publicca.Pool()
 	}
+
 	cfg.RootCAs = roots
 	if t.AnyName || len(t.DNSNames)+len(t.URIs) > 0 {
 		// crypto/tls would check the server name, which here is only for SNI.
 		cfg.InsecureSkipVerify = true
-		cfg.VerifyConnection = func(s tls.ConnectionState) error { return verifyNames(s.PeerCertificates, roots, t) }
+		cfg.VerifyConnection = func(s tls.ConnectionState) error {
+			return verifyNames(s.PeerCertificates, roots, t)
+		}
 	}
 	return cfg
 }

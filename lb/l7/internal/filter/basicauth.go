@@ -20,12 +20,14 @@ func (p *passwords) authenticate(r *request, b *routing.BasicAuth) {
 		}
 		return
 	}
+
 	users := p.get(b.Users)
 	if users == nil {
 		r.conn.f.warn("the proxy has not received the password hashes for basic authentication", "secret", b.Users)
 		r.respond(http.StatusServiceUnavailable, "passwords not loaded")
 		return
 	}
+
 	user, password, ok := parseBasic(r.credential("authorization"))
 	if ok {
 		var err error
@@ -35,11 +37,13 @@ func (p *passwords) authenticate(r *request, b *routing.BasicAuth) {
 			return
 		}
 	}
+
 	if !ok {
 		r.editResponse(exchange.Set, "www-authenticate", "Basic realm="+quoted(b.Realm)+`, charset="UTF-8"`)
 		r.respond(http.StatusUnauthorized, "not authorized")
 		return
 	}
+
 	r.consume("authorization", b.Forward)
 	if b.UserHeader != "" {
 		r.vouch(setOrRemove(b.UserHeader, user))

@@ -18,13 +18,16 @@ type certificates struct {
 func (c *certificates) set(id routing.ID, row *routing.Certificate) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if row == nil {
 		delete(c.pairs, id)
 		return
 	}
+
 	if c.pairs == nil {
 		c.pairs = map[routing.ID]func() (*tls.Certificate, error){}
 	}
+
 	// Parsing thousands of RSA keys would delay the proxy's start by seconds.
 	c.pairs[id] = sync.OnceValues(func() (*tls.Certificate, error) {
 		pair, err := tls.X509KeyPair([]byte(row.Chain), []byte(row.Key))
@@ -47,7 +50,9 @@ func (c *certificates) get(id routing.ID) (*tls.Certificate, error) {
 
 // choose returns the first certificate that suits the client's server name and
 // algorithms, or else the first that exists, or nil.
-func (c *certificates) choose(ids []routing.ID, hello *tls.ClientHelloInfo) (chosen *tls.Certificate) {
+func (c *certificates) choose(
+	ids []routing.ID, hello *tls.ClientHelloInfo,
+) (chosen *tls.Certificate) {
 	for _, id := range ids {
 		pair, err := c.get(id)
 		if err != nil {

@@ -21,6 +21,7 @@ func (r *rule) chooseBackend(req *request, candidate *match.Rule) (b *backend) {
 	if candidate != nil && candidate.Closed == nil {
 		canary = prepared(candidate)
 	}
+
 	chosen := r
 	if r.Session != nil {
 		chosen, b = r.chooseInSession(req, canary)
@@ -37,6 +38,7 @@ func (r *rule) chooseBackend(req *request, candidate *match.Rule) (b *backend) {
 			req.plan.Hashed = true
 		}
 	}
+
 	if chosen != r {
 		req.countUnder(chosen)
 	}
@@ -49,6 +51,7 @@ func (r *rule) requested(req *request, canary *rule) *rule {
 	if canary == nil {
 		return nil
 	}
+
 	c := canary.Canary
 	byWord := func(word string) *rule {
 		switch word {
@@ -73,6 +76,7 @@ func (r *rule) requested(req *request, canary *rule) *rule {
 			return byWord(string(value))
 		}
 	}
+
 	if c.Cookie == "" {
 		return nil
 	}
@@ -109,6 +113,7 @@ func hashOf(r *request, sources []routing.HashSource) (hash uint64) {
 			break
 		}
 	}
+
 	if !found {
 		return rand.Uint64()
 	}
@@ -133,11 +138,13 @@ func hashInput(r *request, s *routing.HashSource) []byte {
 	if s.CookieTTL == nil {
 		return nil
 	}
+
 	// A connection's concurrent first requests get the same cookie.
 	client := r.conn.client
 	value := strconv.FormatUint(balance.Hash(client.Frontend.AppendTo(client.Address.AppendTo(nil))), 16)
 	c := http.Cookie{
-		Name: s.Cookie, Value: value, Path: s.CookiePath, MaxAge: int(s.CookieTTL.Seconds()), HttpOnly: true,
+		Name: s.Cookie, Value: value, Path: s.CookiePath, MaxAge: int(s.CookieTTL.Seconds()),
+		HttpOnly: true,
 	}
 	r.editResponse(exchange.Add, "set-cookie", c.String())
 	return []byte(value)

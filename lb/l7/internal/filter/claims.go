@@ -60,6 +60,7 @@ func (c claims) find(name string) any {
 	if value, ok := c[name]; ok {
 		return value
 	}
+
 	for i := range len(name) {
 		if name[i] != '.' {
 			continue
@@ -80,6 +81,7 @@ func (c claims) values(name string) (texts []string) {
 	if !isList && value != nil {
 		items = []any{value}
 	}
+
 	for _, item := range items {
 		text, isText := item.(string)
 		if !isText {

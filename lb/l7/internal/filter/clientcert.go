@@ -41,10 +41,12 @@ func (f *Filters) handshakeConfig(l *match.Listener, name []byte) (cfg *tls.Conf
 	if l.ClientCAs != "" || l.Protocol != routing.HTTPS {
 		return cfg, l.ClientCAs != ""
 	}
+
 	filters := f.Index.ClientCertificates(l, name)
 	if len(filters) == 0 {
 		return cfg, false
 	}
+
 	var cas []string
 	if !slices.ContainsFunc(filters, func(c *routing.ClientCertificate) bool { return c.AnyIssuer }) {
 		for _, c := range filters {
@@ -60,12 +62,15 @@ func (t *listenerTLS) askingFor(plain *tls.Config, cas string) *tls.Config {
 	key := maphash.String(hashSeed, cas)
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	if cfg := t.asking[key]; cfg != nil {
 		return cfg
 	}
+
 	if t.asking == nil || len(t.asking) >= maxAskingConfigs {
 		t.asking = map[uint64]*tls.Config{}
 	}
+
 	cfg := plain.Clone()
 	// A resumed session would bring another host's certificate, or none.
 	cfg.ClientAuth, cfg.SessionTicketsDisabled, cfg.ClientCAs = tls.RequestClientCert, true, namesOf(cas)
@@ -107,6 +112,7 @@ type chainResult struct {
 func (vs *verdicts) of(t *trust, chain []*x509.Certificate, now time.Time) *chainResult {
 	vs.mu.Lock()
 	defer vs.mu.Unlock()
+
 	i := slices.IndexFunc(vs.list, func(v *chainResult) bool { return v.filter == t.key })
 	switch {
 	case i >= 0 && now.Before(vs.list[i].until):
@@ -139,6 +145,7 @@ func (t *trust) apply(r *request) {
 		r.respond(http.StatusForbidden, certificateRequired)
 		return
 	}
+
 	// r.Host may have been rewritten.
 	host, _ := match.Hostname(r.message.Host())
 	if other := len(s.name) > 0 && string(host) != string(s.name); other || s.verdicts == nil {
@@ -148,11 +155,13 @@ func (t *trust) apply(r *request) {
 		r.plan.Close = !other
 		return
 	}
+
 	v := s.verdicts.of(t, s.peer, time.Now())
 	if !v.result.admits() {
 		t.reject(r, v.result)
 		return
 	}
+
 	if screen, ok := r.plan.Screen.(match.Screen); ok {
 		r.plan.Screen = screen | match.VerifiesClients
 	}
@@ -166,6 +175,7 @@ func (t *trust) reject(r *request, result certificateResult) {
 	if result == certificateMissing {
 		reason = certificateRequired
 	}
+
 	switch {
 	case result == certificateOfOther:
 	case t.ErrorPage != "":
@@ -194,6 +204,7 @@ func certificateHeaders(
 		}
 		return []exchange.Edit{edit(match.ClientCert, value), edit("client-cert-chain", "")}
 	}
+
 	if result != certificateAbsent {
 		leaf := chain[0]
 		subject, issuer = distinguishedName(leaf.RawSubject), distinguishedName(leaf.RawIssuer)
@@ -210,6 +221,7 @@ func certificateHeaders(
 			value = strings.ReplaceAll(url.QueryEscape(string(text)), "+", "%20")
 		}
 	}
+
 	return []exchange.Edit{
 		edit("ssl-client-verify", cmp.Or(state, "NONE")), edit("ssl-client-subject-dn", subject),
 		edit("ssl-client-issuer-dn", issuer), edit("ssl-client-cert", value),

@@ -34,7 +34,10 @@ type Conn struct {
 
 // Gateway returns the router of a connection to a Gateway.
 func (f *Filters) Gateway(client *exchange.Client, at match.Frontend) *Conn {
-	return &Conn{f: f, client: client, address: client.Address.Addr().String(), port: at.Port, internal: at.Internal}
+	return &Conn{
+		f: f, client: client, address: client.Address.Addr().String(), port: at.Port,
+		internal: at.Internal,
+	}
 }
 
 // Service returns the router of a connection to a Service, or nil if its port
@@ -45,7 +48,8 @@ func (f *Filters) Service(client *exchange.Client) *Conn {
 	}
 	namespace, _, _ := strings.Cut(client.Pod.Endpoint, "/")
 	return &Conn{
-		f: f, client: client, address: client.Address.Addr().String(), service: servicePort(client.Port),
+		f: f, client: client, address: client.Address.Addr().String(),
+		service:   servicePort(client.Port),
 		namespace: namespace,
 	}
 }
@@ -119,6 +123,7 @@ func (c *Conn) route(ctx context.Context, mayBlock bool, m exchange.Message, pla
 	} else {
 		found = c.findInGateway(r)
 	}
+
 	var rule *rule
 	blocks := r.pipeline.outer != nil && r.pipeline.outer.blocks
 	if found.Entry != nil {
@@ -126,6 +131,7 @@ func (c *Conn) route(ctx context.Context, mayBlock bool, m exchange.Message, pla
 		r.entry = found.Entry
 		blocks = r.pipeline.lookAhead(r, rule, found.Canary) || blocks
 	}
+
 	switch {
 	case blocks && !mayBlock:
 		r.pipeline.restart = true
@@ -185,6 +191,7 @@ func (c *Conn) findInGateway(r *request) (none match.Result) {
 	if !r.parse() {
 		return none
 	}
+
 	l := index.Listener(c.port, r.Host)
 	if l == nil {
 		return r.checkMatch(none, nil)
@@ -193,6 +200,7 @@ func (c *Conn) findInGateway(r *request) (none match.Result) {
 		r.respond(http.StatusMisdirectedRequest, misdirected)
 		return none
 	}
+
 	c.forwardAtEdge(r, l)
 	if !c.policyAdmits(r.from.Address, r.message, nil) {
 		r.respond(http.StatusForbidden, balance.ErrForbidden.Error())
@@ -214,7 +222,8 @@ func (c *Conn) serves(l *match.Listener) bool {
 func (c *Conn) findInMesh(r *request) (none match.Result) {
 	index := c.f.Index
 	r.parent = routing.ID{
-		Kind: routing.KindService, Namespace: c.service.Service.Namespace, Name: c.service.Service.Name,
+		Kind: routing.KindService, Namespace: c.service.Service.Namespace,
+		Name: c.service.Service.Name,
 	}
 	c.forwardInMesh(r)
 	outer := c.f.serviceSteps(c.service)
@@ -225,6 +234,7 @@ func (c *Conn) findInMesh(r *request) (none match.Result) {
 	if !r.parse() {
 		return none
 	}
+
 	r.pipeline.outer = outer
 	found, routed, err := index.FindInMesh(c.service, c.namespace, &r.Request)
 	if !routed {

@@ -64,9 +64,11 @@ func (c *Conn) hold(key uint64, limit int) bool {
 	if c.held.Load().has(key) {
 		return true
 	}
+
 	o := &c.f.open
 	o.mu.Lock()
 	defer o.mu.Unlock()
+
 	held := c.held.Load()
 	switch {
 	case held.has(key):
@@ -100,12 +102,15 @@ func (q *quota) holdRequest(r *request, key uint64, limit int) bool {
 	if q.isCounted(key) {
 		return true
 	}
+
 	o := &r.conn.f.open
 	o.mu.Lock()
 	defer o.mu.Unlock()
+
 	if !o.take(key, limit) {
 		return false
 	}
+
 	q.noteCounted(key)
 	r.plan.OnEnd(func() {
 		o.mu.Lock()
@@ -134,6 +139,7 @@ func (q *quota) exceedsOpen(r *request, s *step) (reason string) {
 	if routing.Contains(l.Exempt, r.from.Address) {
 		return ""
 	}
+
 	c := counterOf(s, l.Bucket, countsConnections)
 	c.client = r.conn.subscriber(r.from.Address)
 	switch {

@@ -28,6 +28,7 @@ func newCORS(c *routing.CORS) *cors {
 	if p.expose == "*" && c.Credentials {
 		p.expose = "" // With credentials, browsers treat "*" as a literal header name.
 	}
+
 	for _, o := range c.Origins {
 		p.origins = append(p.origins, canonicalOrigin(o))
 	}
@@ -69,6 +70,7 @@ func (r *request) passPreflight() bool {
 	if _, empty, _ := r.plan.PeekBody(r.message, 0); !empty {
 		return false
 	}
+
 	// With these, a backend could take it for another kind of request.
 	for _, name := range [...]string{"upgrade", "x-http-method-override", "x-http-method", "x-method-override"} {
 		if r.message.Field(name) != nil {
@@ -86,23 +88,28 @@ func (c *cors) apply(r *request) {
 			r.editResponse(exchange.Set, "access-control-"+name, value)
 		}
 	}
+
 	// Without Vary, a cache would serve one origin's response to another.
 	r.editResponse(exchange.Add, "vary", "Origin")
 	origin := string(r.message.Field("origin"))
 	if origin == "" {
 		return
 	}
+
 	method := r.message.Field("access-control-request-method")
 	preflight := r.isPreflight()
 	if preflight {
 		r.respond(http.StatusNoContent, "CORS preflight")
 	}
+
 	if !c.allows(origin) {
 		return
 	}
+
 	if !c.Credentials && slices.Contains(c.origins, "*") {
 		origin = "*"
 	}
+
 	set("allow-origin", origin)
 	set("expose-headers", c.expose)
 	if c.Credentials {
@@ -111,9 +118,11 @@ func (c *cors) apply(r *request) {
 		// The backend's own header would extend the route's origins to credentials.
 		r.editResponse(exchange.Remove, "access-control-allow-credentials", "")
 	}
+
 	if !preflight {
 		return
 	}
+
 	// An echo works with credentials too, and covers Authorization, unlike "*".
 	orEcho := func(configured, requested string) string {
 		if configured == "*" {

@@ -31,7 +31,10 @@ func parseCRLs(text string) (all []revocationList, err error) {
 			return nil, fmt.Errorf("parse the CRL: %w", err)
 		}
 		content := &parsed.TBSCertList
-		l := revocationList{issuer: content.Issuer.String(), serials: map[string]struct{}{}, next: content.NextUpdate}
+		l := revocationList{
+			issuer: content.Issuer.String(), serials: map[string]struct{}{},
+			next: content.NextUpdate,
+		}
 		for _, entry := range content.RevokedCertificates {
 			l.serials[entry.SerialNumber.String()] = struct{}{}
 		}
@@ -39,6 +42,7 @@ func parseCRLs(text string) (all []revocationList, err error) {
 		l.signedBy = func(ca *x509.Certificate) bool { return ca.CheckCRLSignature(parsed) == nil }
 		all = append(all, l)
 	}
+
 	if all == nil {
 		return nil, errors.New(`the CRL has no PEM block "X509 CRL"`)
 	}
@@ -66,6 +70,7 @@ func statusIn(
 	} else if _, err := asn1.Unmarshal(issuer.RawSubject, &name); err != nil {
 		return unusableCRL, next
 	}
+
 	for _, l := range crls {
 		if l.issuer != name.String() {
 			continue

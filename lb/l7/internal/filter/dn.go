@@ -26,6 +26,7 @@ func distinguishedName(der []byte) string {
 	if _, err := asn1.Unmarshal(der, &name); err != nil {
 		return ""
 	}
+
 	var out []byte
 	for _, set := range slices.Backward(name) {
 		separator := byte(',')

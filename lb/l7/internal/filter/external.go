@@ -61,6 +61,7 @@ func (n *Names) resolve(
 		dns, ok := errors.AsType[*net.DNSError](err)
 		return nil, ok && dns.IsNotFound, err
 	}
+
 	for _, a := range found {
 		a = a.Unmap()
 		if n.NodeLocal(a) {
@@ -69,14 +70,17 @@ func (n *Names) resolve(
 			all = append(all, a)
 		}
 	}
+
 	slices.SortFunc(all, netip.Addr.Compare)
 	all = slices.Compact(all)
 	if len(all) > maxServers {
 		all = all[:maxServers]
 	}
+
 	if n.Outside == nil || len(all) == 0 {
 		return all, true, err
 	}
+
 	outside, failed := n.Outside(ctx, all)
 	if failed != nil {
 		outside = known
@@ -107,7 +111,9 @@ func newExternalName(b *routing.Backend, table *balance.Table) *externalName {
 	if err != nil || host == "" {
 		return nil
 	}
-	return &externalName{host: host, number: uint16(number), port: table.External(b.Key(l4.TCP, lb.IPv4))}
+	return &externalName{
+		host: host, number: uint16(number), port: table.External(b.Key(l4.TCP, lb.IPv4)),
+	}
 }
 
 // current returns the port once its addresses are recent enough, or ctx has ended.
@@ -119,6 +125,7 @@ func (x *externalName) current(ctx context.Context, f *Filters) *balance.Port {
 		x.running = make(chan struct{})
 		go x.refresh(f)
 	}
+
 	running := x.running
 	x.mu.Unlock()
 	if running != nil && (empty || age >= waitAfter) {
@@ -137,17 +144,21 @@ func (x *externalName) refresh(f *Filters) {
 	for _, e := range x.port.Endpoints() {
 		known = append(known, e.Address().Addr())
 	}
+
 	addresses, final, err := f.Names.resolve(ctx, x.host, known)
 	if err != nil {
 		f.warn("failed to resolve an ExternalName backend",
 			"service", x.port.Key().Service, "name", x.host, "error", err)
 	}
+
 	var servers []netip.AddrPort
 	for _, a := range oneFamily(addresses, f.cfg.Table.Self().Sources) {
 		servers = append(servers, netip.AddrPortFrom(a, x.number))
 	}
+
 	x.mu.Lock()
 	defer x.mu.Unlock()
+
 	x.tried = time.Now()
 	if final {
 		x.resolved = x.tried

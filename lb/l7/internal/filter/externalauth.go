@@ -28,6 +28,7 @@ func (a *externalAuth) apply(r *request) {
 	if !ok {
 		return
 	}
+
 	d, err := a.ask(r, check)
 	if err != nil {
 		if r.ctx.Err() == nil {
@@ -40,17 +41,20 @@ func (a *externalAuth) apply(r *request) {
 		r.respond(status, "authorization failed")
 		return
 	}
+
 	for _, e := range d.Response {
 		if !isReservedHeader(e.Name) {
 			r.plan.Response = append(r.plan.Response, e)
 			r.plan.Conditional = r.plan.Conditional || e.Op == exchange.AddIfAbsent || e.Op == exchange.SetIfPresent
 		}
 	}
+
 	if d.Status != 0 {
 		r.plan.Body = d.Body
 		r.respond(d.Status, "not authorized")
 		return
 	}
+
 	r.vouch(d.Request...)
 	if d.Query != nil {
 		r.editQuery(d.Query)
@@ -62,22 +66,26 @@ func (a *externalAuth) ask(r *request, check *extauthz.Check) (none extauthz.Dec
 	if a.GRPC {
 		protocol = exchange.GRPC
 	}
+
 	to, ok := a.backend.destination(r, protocol)
 	if !ok {
 		return none, unreachable(a.backend)
 	}
+
 	ctx, cancel := context.WithTimeout(r.ctx, cmp.Or(a.Timeout, authTimeout)+sideRoundTrips*to.port.MaxRTT())
 	defer cancel()
 	request, err := a.authorizer.Request(ctx, check)
 	if err != nil {
 		return none, err
 	}
+
 	for _, h := range a.VariableHeaders {
 		request.Header[http.CanonicalHeaderKey(h.Name)] = nil // This also suppresses net/http's default.
 		if value := strings.Trim(r.expand(h.Value), " \t"); value != "" {
 			request.Header.Set(h.Name, value)
 		}
 	}
+
 	to.repeatable = true
 	response, err := r.conn.f.side.send(to, request)
 	if err != nil {
@@ -85,14 +93,18 @@ func (a *externalAuth) ask(r *request, check *extauthz.Check) (none extauthz.Dec
 	}
 	defer discard(response)
 	headers := r.Headers
-	return a.authorizer.Decide(response, func(name string) bool { return headers.Field(name) != nil })
+	return a.authorizer.Decide(response, func(name string) bool {
+		return headers.Field(name) != nil
+	})
 }
 
 // describe returns the request as the server is to see it. If ok is false, the
 // plan has a response.
 func (a *externalAuth) describe(r *request) (_ *extauthz.Check, ok bool) {
 	client := r.conn.client
-	check := &extauthz.Check{Source: client.Address, Destination: client.Frontend, Protocol: "HTTP/2", Size: -1}
+	check := &extauthz.Check{
+		Source: client.Address, Destination: client.Frontend, Protocol: "HTTP/2", Size: -1,
+	}
 	if a.MaxBody > 0 {
 		var whole bool
 		check.Body, whole, ok = r.plan.PeekBody(r.message, a.MaxBody)
@@ -105,6 +117,7 @@ func (a *externalAuth) describe(r *request) (_ *extauthz.Check, ok bool) {
 			return nil, false
 		}
 	}
+
 	check.Method, check.Scheme = string(r.Method), r.from.Scheme()
 	check.Host, check.Target = string(r.Authority), r.uri()
 	check.Header = editedHeaders(r.message, r.plan)
@@ -128,12 +141,14 @@ func describeSource(r *request, check *extauthz.Check) {
 	if r.from.Address != check.Source.Addr() {
 		check.Source = netip.AddrPortFrom(r.from.Address, 0)
 	}
+
 	if c.tls != nil {
 		check.SNI = string(c.tls.name)
 		if v := c.tls.verified.Load(); r.certified || (v != nil && v.header != "") {
 			check.Principal = principalOf(c.tls.peer[0])
 		}
 	}
+
 	pod := c.client.Who()
 	if namespace, name, ok := strings.Cut(pod.Endpoint, "/"); ok && c.inMesh() {
 		check.Principal = pod.Endpoint

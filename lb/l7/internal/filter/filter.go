@@ -98,6 +98,7 @@ func (f *Filters) Apply(updates []state.Update) {
 			f.apply(*u.Routing)
 		}
 	}
+
 	if recheck {
 		f.findMissingSecrets()
 	}
@@ -109,12 +110,15 @@ func (f *Filters) apply(c routing.Change) {
 	if c.Gone != nil {
 		delete(f.rows, key)
 	}
+
 	if f.applySecrets(key, c) {
 		return
 	}
+
 	if key.Table == routing.Routes {
 		f.backends.set(key.ID, c.Route, f.cfg.Table)
 	}
+
 	adopted := f.newParents(c.Route)
 	f.Index.Apply(c)
 	f.keySets.noteUses(key, c)
@@ -123,6 +127,7 @@ func (f *Filters) apply(c routing.Change) {
 	for _, p := range adopted {
 		f.reconnect(p)
 	}
+
 	if key.Table == routing.Routes {
 		f.cfg.Observer.KeepRules(key.ID, func(name string) bool {
 			return c.Route != nil && slices.ContainsFunc(c.Route.Rules, func(r routing.Rule) bool {
@@ -130,6 +135,7 @@ func (f *Filters) apply(c routing.Change) {
 			})
 		})
 	}
+
 	if key.Table == routing.Gateways && c.Gone != nil {
 		f.cfg.Observer.ForgetParent(key.ID)
 	}

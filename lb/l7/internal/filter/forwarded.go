@@ -33,11 +33,13 @@ func (r *rule) forwardAsIngress(req *request) {
 	if !r.AnyHeaderNames {
 		req.plan.Screen = req.from.Screen | match.PlainNames
 	}
+
 	req.plan.NamesServer = true // ingress-controller-conformance requires the header.
 	address := req.conn.address
 	if req.from.Address != req.conn.client.Address.Addr() {
 		address = req.from.Address.String()
 	}
+
 	req.setHeader("x-real-ip", address)
 	req.setHeader("x-forwarded-scheme", req.from.Scheme())
 	req.setHeader("x-scheme", req.from.Scheme())
@@ -48,11 +50,13 @@ func (r *rule) forwardAsIngress(req *request) {
 	if r.HSTS != "" && req.from.Scheme() == "https" {
 		req.editResponse(exchange.Set, hstsHeader, r.HSTS)
 	}
+
 	if req.from.Screen&match.Untrusted != 0 {
 		req.setHeader(forwardedHost, string(req.Authority))
 		req.setHeader("x-forwarded-port", strconv.Itoa(int(req.conn.port.Number)))
 		return
 	}
+
 	if req.message.Field(forwardedHost) == nil {
 		req.setHeader(forwardedHost, string(req.Authority))
 	}

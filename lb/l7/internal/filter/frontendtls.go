@@ -89,6 +89,7 @@ func (f *Filters) listenerConfig(l *match.Listener) *tls.Config {
 	if cfg := cached.Load(); cfg != nil {
 		return cfg
 	}
+
 	cfg := &tls.Config{MinVersion: tls.VersionTLS12, CipherSuites: cipherSuites}
 	cfg.GetCertificate = func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
 		name, _ := match.Hostname([]byte(hello.ServerName))
@@ -97,6 +98,7 @@ func (f *Filters) listenerConfig(l *match.Listener) *tls.Config {
 	if l.Protocol == routing.HTTPS {
 		cfg.NextProtos = []string{"h2", "http/1.1"}
 	}
+
 	if l.ClientCAs != "" {
 		cfg.ClientCAs = poolOf(l.ClientCAs)
 		cfg.ClientAuth = tls.RequireAndVerifyClientCert
@@ -131,6 +133,7 @@ func (s *session) validFor(f *Filters, at match.Port, l *match.Listener) bool {
 	if l != s.listener && l.Key != s.listener.Key && !s.selects(f, at, l) {
 		return false
 	}
+
 	v := s.verified.Load()
 	if l.ClientCAs == "" {
 		if v != nil {
@@ -138,6 +141,7 @@ func (s *session) validFor(f *Filters, at match.Port, l *match.Listener) bool {
 		}
 		return true
 	}
+
 	if v == nil || v.listener != l {
 		v = &verification{listener: l}
 		if len(s.peer) > 0 && verifyChain(s.peer, f.listenerConfig(l).ClientCAs, x509.ExtKeyUsageClientAuth) == nil {

@@ -53,17 +53,21 @@ func digestOf(p *routing.JWTProvider) string {
 func (c *keySets) of(source keySource) *keySet {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if s := c.sets[source]; s != nil {
 		return s
 	}
+
 	if c.sets == nil {
 		c.sets = map[keySource]*keySet{}
 	}
+
 	for other, s := range c.sets {
 		if len(c.sets) >= maxKeySets || s.isAbandoned() {
 			delete(c.sets, other)
 		}
 	}
+
 	s := new(keySet)
 	c.sets[source] = s
 	return s
@@ -92,7 +96,9 @@ type keyFetch func() ([]jose.JSONWebKey, error)
 // get returns the keys, or nil if there are none that have not expired. It waits
 // for a fetch only then, or if the caller misses a key. prepare is called if a
 // fetch is due, and may fail to leave that to another caller.
-func (s *keySet) get(ctx context.Context, missing bool, prepare func() (keyFetch, error)) []jose.JSONWebKey {
+func (s *keySet) get(
+	ctx context.Context, missing bool, prepare func() (keyFetch, error),
+) []jose.JSONWebKey {
 	s.mu.Lock()
 	keys := s.current()
 	pause := keysPause
@@ -100,6 +106,7 @@ func (s *keySet) get(ctx context.Context, missing bool, prepare func() (keyFetch
 		missing = true
 		pause = keysRetry
 	}
+
 	if s.running == nil && time.Since(s.tried) >= pause && (missing || time.Since(s.fetched) >= keysRefresh) {
 		if fetch, err := prepare(); err != nil {
 			s.failure = fetchFailure{err, time.Now()}
@@ -108,15 +115,18 @@ func (s *keySet) get(ctx context.Context, missing bool, prepare func() (keyFetch
 			go s.run(fetch)
 		}
 	}
+
 	running := s.running
 	s.mu.Unlock()
 	if !missing || running == nil {
 		return keys
 	}
+
 	select {
 	case <-running:
 	case <-ctx.Done():
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.current()
@@ -195,6 +205,7 @@ func download(
 	if err != nil {
 		return nil, err
 	}
+
 	request.Header.Set("Accept", "application/jwk-set+json, application/json")
 	response, err := send(request)
 	if err != nil {
@@ -204,10 +215,12 @@ func download(
 	if response.StatusCode != http.StatusOK {
 		return nil, fmt.Errorf("the server responded with status %d", response.StatusCode)
 	}
+
 	text, err := io.ReadAll(io.LimitReader(response.Body, credentials.MaxJWKS+1))
 	if err != nil {
 		return nil, err
 	}
+
 	keys, _, err := credentials.ParseJWKS(text)
 	if err != nil {
 		return nil, fmt.Errorf("the response %w", err)

@@ -53,12 +53,14 @@ func keyUsesOf(row routing.ID, filters iter.Seq[*routing.Filter]) (uses []keyUse
 func (c *keySets) problems() (problems []string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	failures := map[string]string{}
 	for source, s := range c.sets {
 		if text := s.describeFailure(); text != "" {
 			failures[source.provider] = max(text, failures[source.provider])
 		}
 	}
+
 	for _, uses := range c.uses {
 		for _, u := range uses {
 			if text := failures[u.digest]; text != "" {

@@ -96,6 +96,7 @@ func (j *jwtAuth) apply(r *request) {
 		rejectToken(r, err)
 		return
 	}
+
 	var edits []exchange.Edit
 	for i := range j.providers {
 		for name := range j.providers[i].ClaimHeaders {
@@ -107,6 +108,7 @@ func (j *jwtAuth) apply(r *request) {
 			}
 		}
 	}
+
 	for i, t := range tokens {
 		p, all, err := t.verify(r)
 		if err != nil {
@@ -209,15 +211,18 @@ func (t foundToken) verify(r *request) (*provider, claims, error) {
 	if len(t.text) > maxToken {
 		return nil, nil, errTokenMalformed
 	}
+
 	var standard jwt.Claims
 	signed, err := jose.ParseSignedCompact(t.text, algorithms)
 	if err != nil {
 		return nil, nil, errTokenMalformed
 	}
+
 	all, err := parseClaims(signed.UnsafePayloadWithoutVerification(), &standard)
 	if err != nil {
 		return nil, nil, errTokenMalformed
 	}
+
 	err = errTokenIssuer
 	for _, p := range t.providers {
 		if p.Issuer != standard.Issuer {

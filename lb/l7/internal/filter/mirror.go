@@ -56,10 +56,12 @@ func copyTo(r *request, to destination) {
 	if len(target) == 0 {
 		target = r.message.Path()
 	}
+
 	u, err := url.ParseRequestURI(string(target))
 	if err != nil {
 		return
 	}
+
 	request := &http.Request{Method: string(r.Method), URL: u, Host: string(host)}
 	request.Header = editedHeaders(r.message, r.plan)
 	size := mirrorOverhead + len(target)
@@ -68,6 +70,7 @@ func copyTo(r *request, to destination) {
 			size += len(name) + len(v)
 		}
 	}
+
 	if m := (&mirrored{f: r.conn.f, to: to, request: request}); m.charge(size) {
 		r.plan.Mirrors = append(r.plan.Mirrors, m)
 	}
@@ -121,12 +124,14 @@ func (m *mirrored) send() {
 	ctx, cancel := context.WithTimeout(m.f.ctx, mirrorTimeout+sideRoundTrips*m.to.port.MaxRTT())
 	defer cancel()
 	request := m.request.WithContext(ctx)
+
 	// With a body, even an empty one, the request is sent only once.
 	request.Body = http.NoBody
 	request.ContentLength = int64(len(m.body))
 	if len(m.body) > 0 {
 		request.Body = io.NopCloser(bytes.NewReader(m.body))
 	}
+
 	response, err := m.f.side.send(m.to, request)
 	if err != nil {
 		m.f.cfg.Observer.MirrorDropped()

@@ -54,6 +54,7 @@ type userSet struct {
 func (p *passwords) set(id routing.ID, row *routing.Users) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	if row == nil || len(row.Hashes) == 0 {
 		delete(p.sets, id)
 		return
@@ -61,6 +62,7 @@ func (p *passwords) set(id routing.ID, row *routing.Users) {
 	if old := p.sets[id]; old != nil && maps.Equal(old.hashes, row.Hashes) {
 		return
 	}
+
 	if p.sets == nil {
 		p.sets = map[routing.ID]*userSet{}
 	}
@@ -74,13 +76,16 @@ func (p *passwords) get(id routing.ID) *userSet {
 }
 
 // verify checks a password. It fails if the request gets no turn in time.
-func (p *passwords) verify(ctx context.Context, s *userSet, client netip.Addr, user, password string) (bool, error) {
+func (p *passwords) verify(
+	ctx context.Context, s *userSet, client netip.Addr, user, password string,
+) (bool, error) {
 	mac := hmac.New(sha256.New, s.key)
 	mac.Write([]byte(user + ":" + password))
 	digest := mac.Sum(nil)
 	if s.remembers(user, digest) {
 		return true, nil
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, hashWait)
 	defer cancel()
 	for _, queue := range p.queuesOf(client) {
@@ -94,6 +99,7 @@ func (p *passwords) verify(ctx context.Context, s *userSet, client netip.Addr, u
 			return true, nil
 		}
 	}
+
 	text, known := s.hashOf(user)
 	hash, err := credentials.ParseHash(text)
 	if err != nil || !hash.MatchesPassword(password) || !known {

@@ -40,12 +40,14 @@ func (q *quota) rateWait(r *request, s *step) time.Duration {
 	if routing.Contains(l.Exempt, r.from.Address) {
 		return 0
 	}
+
 	c := counterOf(s, l.Bucket, countsRate)
 	var value []byte
 	c.per = l.Per
 	if l.Header != "" {
 		value = r.Headers.Field(l.Header)
 	}
+
 	switch {
 	case l.Shared:
 	case len(value) > 0:
@@ -54,10 +56,12 @@ func (q *quota) rateWait(r *request, s *step) time.Duration {
 		c.client = r.conn.subscriber(r.from.Address)
 	}
 	key := c.key()
+
 	// Two limits of one route can share a counter and differ in their rates.
 	if l.Bucket != "" && q.isCounted(key) {
 		return 0
 	}
+
 	wait := r.conn.f.limiter.take(key, l, time.Since(limiterEpoch))
 	if wait == 0 {
 		q.noteCounted(key)
@@ -71,8 +75,10 @@ func (m *limiter) take(key uint64, l *routing.RateLimit, now time.Duration) (wai
 	interval := l.Per / time.Duration(max(l.Requests, 1))
 	// A huge burst must not overflow.
 	allowance := min(time.Duration(max(l.Burst, 0)), math.MaxInt64/2/max(interval, 1)) * interval
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	full, known := m.current[key]
 	if !known {
 		full = m.previous[key]
@@ -80,6 +86,7 @@ func (m *limiter) take(key uint64, l *routing.RateLimit, now time.Duration) (wai
 			m.current, m.previous = map[uint64]time.Duration{}, m.current
 		}
 	}
+
 	full = max(full, now)
 	wait = max(full-now-allowance, 0)
 	if wait == 0 {

@@ -21,26 +21,32 @@ func (s *restrictions) apply(c routing.Change) {
 	if key.Table != routing.Routes {
 		return
 	}
+
 	var ports []routing.ServicePort
 	if c.Route != nil {
 		ports = c.Route.RestrictedPorts()
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	for _, p := range s.byRoute[key.ID] {
 		s.ports[p]--
 		if s.ports[p] == 0 {
 			delete(s.ports, p)
 		}
 	}
+
 	delete(s.byRoute, key.ID)
 	if len(ports) == 0 {
 		return
 	}
+
 	if s.byRoute == nil {
 		s.byRoute = map[routing.ID][]routing.ServicePort{}
 		s.ports = map[routing.ServicePort]int{}
 	}
+
 	s.byRoute[key.ID] = ports
 	for _, p := range ports {
 		s.ports[p]++

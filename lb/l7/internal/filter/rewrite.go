@@ -30,12 +30,15 @@ func (r *request) rewrite(w *routing.Rewrite) {
 		r.plan.Host = append(r.plan.Host[:0], w.Hostname...)
 		r.setHeader(forwardedHost, string(r.Authority))
 	}
+
 	if w.Path == nil {
 		return
 	}
+
 	if path, ok := r.editPath(r.plan.Path[:0], w.Path); ok {
 		r.plan.Path = r.withQuery(path)
 	}
+
 	if r.unmerged != nil {
 		r.unmerged = r.withSlashes(w.Path)
 		if r.unmerged != nil {
@@ -70,6 +73,7 @@ func (r *request) redirect(d *routing.Redirect) {
 	if d.IfPlain && r.from.HTTPS {
 		return
 	}
+
 	location := d.URL
 	if location == "" {
 		path := bytes.Clone(r.Path)

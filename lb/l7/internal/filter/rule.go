@@ -46,6 +46,7 @@ func prepared(m *match.Rule) *rule {
 	if r, ok := m.Prepared.Load().(*rule); ok {
 		return r
 	}
+
 	r := &rule{Rule: m, limits: limitsOf(m.Rule), backends: make([]backend, len(m.Backends))}
 	r.position.Store(rand.Uint64())
 	r.steps = prepareSteps(&m.Route.ID, m.Filters)
@@ -57,6 +58,7 @@ func prepared(m *match.Rule) *rule {
 		r.total += uint64(max(b.Weight, 0))
 		r.prepareBackend(i)
 	}
+
 	if m.Canary != nil && m.Canary.HeaderPattern != "" {
 		r.pattern, _ = regexp.Compile(m.Canary.HeaderPattern) // An invalid pattern matches nothing.
 	}
@@ -66,14 +68,17 @@ func prepared(m *match.Rule) *rule {
 
 func limitsOf(r *routing.Rule) *exchange.RouteLimits {
 	l := exchange.RouteLimits{
-		Timeout: r.Timeout, AttemptTimeout: r.BackendTimeout, IdleTimeout: r.IdleTimeout, MaxBody: r.MaxBody,
+		Timeout: r.Timeout, AttemptTimeout: r.BackendTimeout, IdleTimeout: r.IdleTimeout,
+		MaxBody:       r.MaxBody,
 		HeaderTimeout: r.HeaderTimeout, ResponseTimeout: r.ResponseTimeout,
 	}
 	if r.Retry != nil {
 		l.Retry = &exchange.RetryRule{
-			Attempts: r.Retry.Attempts, Codes: r.Retry.Codes, Backoff: r.Retry.Backoff, OnlyIdempotent: r.Retry.OnlyIdempotent,
+			Attempts: r.Retry.Attempts, Codes: r.Retry.Codes, Backoff: r.Retry.Backoff,
+			OnlyIdempotent: r.Retry.OnlyIdempotent,
 		}
 	}
+
 	if l == (exchange.RouteLimits{}) {
 		return nil
 	}

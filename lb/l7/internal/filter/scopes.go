@@ -63,6 +63,7 @@ func (f *Filters) serviceSteps(p routing.ServicePort) *steps {
 	if all, ok := m.Prepared.Load().(*steps); ok {
 		return all
 	}
+
 	all := new(steps)
 	for _, row := range m.Rows {
 		all.add(&row.ID, row.Filters)
@@ -87,10 +88,12 @@ func (p *pipeline) lookAhead(r *request, rule *rule, canary *match.Rule) (blocks
 	if canary != nil {
 		p.candidates[1] = prepared(canary)
 	}
+
 	blocks = rule.blocks || (canary != nil && prepared(canary).blocks)
 	if !r.conn.f.Index.AnyServiceFilters() {
 		return blocks
 	}
+
 	for i := range rule.backends {
 		all := r.conn.targetSteps(&rule.backends[i])
 		blocks = blocks || (all != nil && all.blocks)
@@ -100,6 +103,7 @@ func (p *pipeline) lookAhead(r *request, rule *rule, canary *match.Rule) (blocks
 			p.target = nil
 		}
 	}
+
 	if canary != nil {
 		p.target = nil
 		for i := range canary.Backends {
@@ -148,9 +152,11 @@ func (p *pipeline) runFor(r *request, b *backend, addressed *steps) bool {
 		p.backend = &b.steps
 		p.applySettings(r)
 	}
+
 	if !p.run(r, &b.steps) {
 		return false
 	}
+
 	for _, all := range [...]*steps{addressed, target} {
 		if all != nil && ((all.authorizes && !r.adoptRewrites()) || !p.run(r, all)) {
 			return false
@@ -165,6 +171,7 @@ func (r *request) adoptRewrites() bool {
 	if len(r.plan.Host) == 0 && len(r.plan.Path) == 0 {
 		return true
 	}
+
 	host := r.Authority
 	path := r.message.Path()
 	if len(r.plan.Host) > 0 {
@@ -173,11 +180,13 @@ func (r *request) adoptRewrites() bool {
 	if len(r.plan.Path) > 0 {
 		path = bytes.Clone(r.plan.Path)
 	}
+
 	edited, err := match.Parse(r.Method, host, path, r.Headers)
 	if err != nil {
 		r.respond(http.StatusBadRequest, err.Error())
 		return false
 	}
+
 	r.Request = edited
 	r.entry = noEntry
 	if r.Normalized {
@@ -220,6 +229,7 @@ func (p *pipeline) serveAnonymous(r *request, rule *rule) bool {
 	if !outer && !rule.steps.authenticates {
 		return false
 	}
+
 	s := rule.steps.responder(r)
 	switch {
 	case s == nil:
@@ -275,6 +285,7 @@ func (p *pipeline) admitsSide(r *request, b *backend) bool {
 	if all == nil || all == p.running || (p.passedOuter && all == p.outer) || (p.passedTarget && all == p.target) {
 		return true
 	}
+
 	for i := range all.list {
 		s := &all.list[i]
 		admits := !s.Restricts()

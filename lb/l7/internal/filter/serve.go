@@ -16,6 +16,7 @@ func (p *pipeline) serve(r *request, rule *rule, found match.Result) {
 	if rule.Route.ID.Kind == routing.KindIngress {
 		rule.forwardAsIngress(r)
 	}
+
 	r.countUnder(rule)
 	p.rule, r.plan.Limits = &rule.steps, rule.limits
 	p.applySettings(r)
@@ -25,15 +26,18 @@ func (p *pipeline) serve(r *request, rule *rule, found match.Result) {
 		}
 		return
 	}
+
 	if r.Normalized {
 		r.setPath(r.Path)
 	}
 	if found.KeepsSlashes {
 		r.unmerged = r.withQuery(r.Unmerged[:len(r.Unmerged):len(r.Unmerged)])
 	}
+
 	if p.serveAnonymous(r, rule) {
 		return
 	}
+
 	var addressed *steps
 	if p.outer != nil && rule.isClientSide(r) {
 		addressed = p.outer
@@ -43,11 +47,13 @@ func (p *pipeline) serve(r *request, rule *rule, found match.Result) {
 	if rule.isClosed(r) || !p.run(r, &rule.steps) {
 		return
 	}
+
 	b := rule.chooseBackend(r, found.Canary)
 	if b == nil || b.Invalid != "" {
 		r.respond(http.StatusInternalServerError, "invalid backend")
 		return
 	}
+
 	if p.runFor(r, b, addressed) && b.receive(r) {
 		if r.unmerged != nil {
 			r.plan.Path = append(r.plan.Path[:0], r.unmerged...)

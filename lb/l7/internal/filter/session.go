@@ -31,7 +31,10 @@ type visit struct {
 // chooseInSession returns the session's backend, or one by weight if it has none
 // that is usable. The client gets a new token once an endpoint has responded.
 func (r *rule) chooseInSession(req *request, canary *rule) (*rule, *backend) {
-	v := &visit{Session: r.Session, token: tokenOf(req, r.Session), main: r, canary: canary, https: req.from.HTTPS}
+	v := &visit{
+		Session: r.Session, token: tokenOf(req, r.Session), main: r, canary: canary,
+		https: req.from.HTTPS,
+	}
 	requested := r.requested(req, canary)
 	chosen := v.resume(req, requested)
 	if chosen == nil {
@@ -44,6 +47,7 @@ func (r *rule) chooseInSession(req *request, canary *rule) (*rule, *backend) {
 		}
 		v.backend = chosen.at(v.seed)
 	}
+
 	req.plan.Hash = v.seed
 	req.plan.Hashed = true
 	req.plan.Prefer = v.endpoint
@@ -61,6 +65,7 @@ func tokenOf(r *request, s *routing.Session) token {
 	} else {
 		value = cookie(r.message, s.Cookie)
 	}
+
 	now := time.Now()
 	if value != "" {
 		if t := parseToken(value, now); s.Lifetime <= 0 || now.Sub(t.started) < s.Lifetime {
@@ -112,6 +117,7 @@ func (v *visit) served(e *balance.Endpoint, plan *exchange.Plan) {
 	if e == v.endpoint && !v.pruned {
 		return
 	}
+
 	at := place{v.backend.tag, e.SessionID()}
 	switch {
 	case v.endpoint != nil && v.KeepOnFailure:
@@ -122,6 +128,7 @@ func (v *visit) served(e *balance.Endpoint, plan *exchange.Plan) {
 	if !v.pruned && slices.Contains(v.places, at) {
 		return
 	}
+
 	v.set(at)
 	if edit := v.edit(v.encode()); !isReservedHeader(edit.Name) {
 		plan.Response = append(plan.Response, edit)
@@ -137,14 +144,18 @@ func (v *visit) edit(value string) exchange.Edit {
 	if v.InHeader {
 		return exchange.Edit{Op: exchange.Set, Name: strings.ToLower(v.Cookie), Value: value}
 	}
+
 	age := v.MaxAge
 	// A new token does not prolong a session.
 	if left := age - time.Since(v.started).Truncate(time.Second); left >= time.Second {
 		age = min(age, left)
 	}
+
 	c := http.Cookie{
-		Name: v.Cookie, Value: value, Path: cmp.Or(v.Path, "/"), Domain: v.Domain, MaxAge: int(age.Seconds()),
-		HttpOnly: true, Secure: v.Secure || v.https, SameSite: sameSites[strings.ToLower(v.SameSite)],
+		Name: v.Cookie, Value: value, Path: cmp.Or(v.Path, "/"), Domain: v.Domain,
+		MaxAge:   int(age.Seconds()),
+		HttpOnly: true, Secure: v.Secure || v.https,
+		SameSite: sameSites[strings.ToLower(v.SameSite)],
 	}
 	return exchange.Edit{Op: exchange.Add, Name: "set-cookie", Value: c.String()}
 }

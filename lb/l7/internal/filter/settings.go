@@ -34,12 +34,14 @@ func (set *settings) setRequestID(r *request) {
 	if c == nil {
 		return
 	}
+
 	name := cmp.Or(c.Header, requestID)
 	if sent := r.message.Field(name); !c.Replace && isRequestID(sent) {
 		r.plan.RequestID = string(sent)
 	} else {
 		r.plan.RequestID = set.ownRequestID()
 	}
+
 	r.setHeader(name, r.plan.RequestID)
 	if c.Respond {
 		r.editResponse(exchange.Set, name, r.plan.RequestID)

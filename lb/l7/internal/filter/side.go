@@ -75,6 +75,7 @@ func (b *backend) destination(r *request, sent exchange.Protocol) (d destination
 	if d.port == nil || b.Invalid != "" || !r.pipeline.admitsSide(r, b) {
 		return d, false
 	}
+
 	protocol := b.protocol(r, d.port, sent)
 	d.client, d.guard = c.client.Who(), c.client.Guard
 	d.client.Checked = r.checksSide(b, d.port)
@@ -104,24 +105,29 @@ func (r *request) checksSide(b *backend, port *balance.Port) bool {
 
 // unreachable is the error for a backend that has no destination.
 func unreachable(b *backend) error {
-	return fmt.Errorf("the Service port %s does not exist or does not admit the request", b.ServicePort)
+	return fmt.Errorf("the Service port %s does not exist or does not admit the request",
+		b.ServicePort)
 }
 
 func (s *sideClient) pool(key poolKey) *http.Transport {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if t := s.pools[key]; t != nil {
 		return t
 	}
+
 	if s.pools == nil || len(s.pools) >= maxSidePools {
 		s.pools = map[poolKey]*http.Transport{} // The old ones' connections time out.
 	}
+
 	t := &http.Transport{
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			to := ctx.Value(dialKey{}).(dialTo)
 			return s.dial(ctx, to.endpoint, to.client)
 		},
-		TLSClientConfig: key.tls.Clone(), TLSHandshakeTimeout: sideHandshake, Protocols: new(http.Protocols),
+		TLSClientConfig: key.tls.Clone(), TLSHandshakeTimeout: sideHandshake,
+		Protocols:           new(http.Protocols),
 		DisableCompression:  true,
 		MaxIdleConnsPerHost: 64, IdleConnTimeout: sideIdle, MaxResponseHeaderBytes: maxSideHeaders,
 	}
@@ -143,13 +149,16 @@ func (s *sideClient) close() {
 // send sends a request to one of a port's endpoints that policy allows. One
 // without a body, or a repeatable one, moves on to the next after a failure.
 func (s *sideClient) send(d destination, request *http.Request) (*http.Response, error) {
-	query := balance.Query{Guard: d.guard, Request: policyView{request}, Identity: d.client.Identity}
+	query := balance.Query{
+		Guard: d.guard, Request: policyView{request}, Identity: d.client.Identity,
+	}
 	var failed error
 	for {
 		e, err := d.port.Pick(&query)
 		if err != nil {
 			return nil, errors.Join(failed, err)
 		}
+
 		attempt := request.Clone(context.WithValue(request.Context(), dialKey{}, dialTo{e, d.client}))
 		attempt.URL.Scheme, attempt.URL.Host = "http", e.Address().String()
 		if d.tls != nil {
@@ -158,6 +167,7 @@ func (s *sideClient) send(d destination, request *http.Request) (*http.Response,
 		if attempt.GetBody != nil && failed != nil {
 			attempt.Body, _ = attempt.GetBody() // It is in memory.
 		}
+
 		e.Begin()
 		response, err := s.pool(d.poolKey).RoundTrip(attempt)
 		e.End(balance.Neutral) // These requests must not get a backend ejected.
@@ -192,19 +202,23 @@ func editedHeaders(m exchange.Message, plan *exchange.Plan) http.Header {
 			h.Add(string(name), string(value))
 		}
 	}
+
 	if cookies := h["Cookie"]; len(cookies) > 1 {
 		h.Set("Cookie", strings.Join(cookies, "; "))
 	}
+
 	for i, e := range plan.Request {
 		if exchange.Adds(plan.Request, i) {
 			h.Add(e.Name, e.Value)
 		}
 	}
+
 	for _, name := range [...]string{
 		"Content-Length", "Transfer-Encoding", "Expect", "Trailer", "Upgrade", "Connection",
 	} {
 		delete(h, name)
 	}
+
 	if h["User-Agent"] == nil {
 		h["User-Agent"] = []string{""} // Otherwise net/http adds its own.
 	}

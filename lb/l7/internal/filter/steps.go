@@ -69,6 +69,7 @@ func (all *steps) add(owner *routing.ID, filters []routing.Filter) {
 			rest = append(rest, s)
 		}
 	}
+
 	all.list = slices.Concat(all.list, first, rest)
 	all.settings = append(settings, all.settings...)
 	all.orderUserLimits()
@@ -112,15 +113,19 @@ func editsOf(h *routing.HeaderEdit) (edits []exchange.Edit) {
 	for _, name := range h.Remove {
 		edits = append(edits, exchange.Edit{Op: exchange.Remove, Name: strings.ToLower(name)})
 	}
+
 	for _, s := range h.IfPresent {
 		edits = append(edits, exchange.Edit{Op: exchange.SetIfPresent, Name: strings.ToLower(s.Name), Value: s.Value})
 	}
+
 	for _, a := range h.IfAbsent {
 		edits = append(edits, exchange.Edit{Op: exchange.AddIfAbsent, Name: strings.ToLower(a.Name), Value: a.Value})
 	}
+
 	for _, s := range h.Set {
 		edits = append(edits, exchange.Edit{Op: exchange.Set, Name: strings.ToLower(s.Name), Value: s.Value})
 	}
+
 	for _, a := range h.Add {
 		edits = append(edits, exchange.Edit{Op: exchange.Add, Name: strings.ToLower(a.Name), Value: a.Value})
 	}
@@ -133,6 +138,7 @@ func (p *pipeline) run(r *request, all *steps) bool {
 	if all == nil {
 		return true
 	}
+
 	p.running = all
 	for i := range all.list {
 		s := &all.list[i]
@@ -153,6 +159,7 @@ func (p *pipeline) run(r *request, all *steps) bool {
 			return false
 		}
 	}
+
 	if !p.anonymous {
 		p.passedOuter = p.passedOuter || all == p.outer
 		p.passedTarget = all == p.target
@@ -165,12 +172,15 @@ func (s *step) apply(r *request) {
 	if s.AsksAuthorizer() {
 		r.unmerged = nil // The backend must get the path that is authorized.
 	}
+
 	switch {
 	case s.RequestHeaders != nil:
 		r.plan.Request = append(r.plan.Request, s.editsFor(r, s.RequestHeaders)...)
 		if s.RequestHeaders.Conditional() {
 			message := r.message
-			exchange.Resolve(r.plan.Request, func(name string) bool { return message.Field(name) != nil })
+			exchange.Resolve(r.plan.Request, func(name string) bool {
+				return message.Field(name) != nil
+			})
 		}
 	case s.ResponseHeaders != nil:
 		r.plan.Response = append(r.plan.Response, s.editsFor(r, s.ResponseHeaders)...)

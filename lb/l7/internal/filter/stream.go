@@ -31,11 +31,17 @@ func (c *Conn) Stream(l *match.Listener, serverName []byte) Stream {
 	found := f.Index.FindStream(l, serverName)
 	g := f.Index.Gateway(c.port.Gateway)
 	if found == nil || g == nil {
-		return Stream{Reason: "no route", Route: f.cfg.Observer.Route(c.port.Gateway, routing.ID{}, "")}
+		return Stream{
+			Reason: "no route", Route: f.cfg.Observer.Route(c.port.Gateway, routing.ID{}, ""),
+		}
 	}
+
 	rule := prepared(found)
 	b := rule.next()
-	s := Stream{Route: rule.countersUnder(f.cfg.Observer, g.ID), conn: c, serverName: serverName, backend: b}
+	s := Stream{
+		Route: rule.countersUnder(f.cfg.Observer, g.ID), conn: c, serverName: serverName,
+		backend: b,
+	}
 	if !c.policyAdmits(c.client.Address.Addr(), nil, serverName) {
 		s.Reason = balance.ErrForbidden.Error()
 	} else if rule.Closed != nil {
@@ -96,11 +102,13 @@ func (s *Stream) Watch(abort func()) (stop func()) {
 	if open.all == nil {
 		open.all = map[*Stream]func(){}
 	}
+
 	open.all[s] = abort
 	open.mu.Unlock()
 	if !s.isAdmitted() { // A row may have changed since the first check.
 		abort()
 	}
+
 	return func() {
 		open.mu.Lock()
 		defer open.mu.Unlock()
@@ -116,6 +124,7 @@ func (s *Stream) isAdmitted() bool {
 	if g := index.Gateway(c.port.Gateway); g != nil && !c.Admits(g) {
 		return false
 	}
+
 	var outer, own *steps
 	if l := index.Listener(c.port, s.serverName); l != nil {
 		outer = listenerSteps(l)
@@ -134,6 +143,7 @@ func (o *openStreams) recheck(c routing.Change) {
 	if !mayRejectStreams(c) {
 		return
 	}
+
 	var aborts []func()
 	o.mu.Lock()
 	for s, abort := range o.all {
@@ -142,6 +152,7 @@ func (o *openStreams) recheck(c routing.Change) {
 		}
 	}
 	o.mu.Unlock()
+
 	for _, abort := range aborts {
 		abort()
 	}

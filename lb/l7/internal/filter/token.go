@@ -50,10 +50,15 @@ func parseToken(value string, now time.Time) token {
 			raw = nil
 		}
 	}
+
 	if len(raw) < tokenHead || (len(raw)-tokenHead)%placeSize != 0 {
 		return token{seed: balance.Hash([]byte(value)), started: now}
 	}
-	t := token{seed: binary.BigEndian.Uint64(raw), started: time.UnixMilli(int64(binary.BigEndian.Uint64(raw[8:])))}
+
+	t := token{
+		seed:    binary.BigEndian.Uint64(raw),
+		started: time.UnixMilli(int64(binary.BigEndian.Uint64(raw[8:]))),
+	}
 	for p := range slices.Chunk(raw[tokenHead:], placeSize) {
 		t.places = append(t.places, place{binary.BigEndian.Uint32(p), binary.BigEndian.Uint64(p[4:])})
 	}

@@ -58,7 +58,9 @@ const recheckInterval = time.Minute
 
 // check verifies the chain that a client has sent, which may be empty, and returns
 // until when the result holds.
-func (t *trust) check(chain []*x509.Certificate, now time.Time) (result certificateResult, until time.Time) {
+func (t *trust) check(
+	chain []*x509.Certificate, now time.Time,
+) (result certificateResult, until time.Time) {
 	until = now.Add(recheckInterval)
 	switch {
 	case t.err != nil:
@@ -80,6 +82,7 @@ func (t *trust) check(chain []*x509.Certificate, now time.Time) (result certific
 	} else {
 		return certificateInvalid, until
 	}
+
 	if !t.names(leaf) {
 		return certificateOfOther, until
 	}
@@ -106,6 +109,7 @@ func (t *trust) validUntil(paths [][]*x509.Certificate, now time.Time) (until ti
 				usable = usable && !(t.Nginx && t.CRL != "") // nginx needs one for each CA.
 			}
 		}
+
 		if usable && !ok {
 			until = expiry
 			ok = true
@@ -138,7 +142,8 @@ func verifiedChains(
 	chain []*x509.Certificate, roots *x509.CertPool, usage x509.ExtKeyUsage, now time.Time,
 ) ([][]*x509.Certificate, error) {
 	options := x509.VerifyOptions{
-		Roots: roots, Intermediates: x509.NewCertPool(), KeyUsages: []x509.ExtKeyUsage{usage}, CurrentTime: now,
+		Roots: roots, Intermediates: x509.NewCertPool(), KeyUsages: []x509.ExtKeyUsage{usage},
+		CurrentTime: now,
 	}
 	for _, c := range chain[1:] {
 		options.Intermediates.AddCert(c)

@@ -13,6 +13,7 @@ func (r *request) vouch(edits ...exchange.Edit) {
 	if r.plan.Screen == nil && len(edits) > 0 {
 		r.plan.Screen = onlyEdited{}
 	}
+
 	// An edit of X-User also removes X_User, but not the other way around.
 	for _, e := range edits {
 		if e.Op != exchange.Add && !routing.PlainName(e.Name) {
@@ -21,6 +22,7 @@ func (r *request) vouch(edits ...exchange.Edit) {
 			}
 		}
 	}
+
 	for _, e := range edits {
 		if !isReservedHeader(e.Name) {
 			r.plan.Request = append(r.plan.Request, e)

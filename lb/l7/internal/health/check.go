@@ -18,7 +18,9 @@ import (
 const maxResponse = 64 << 10
 
 // checkHTTP passes if the status is from 200 to 399.
-func checkHTTP(ctx context.Context, conn net.Conn, e *balance.Endpoint, path string, http2 bool) error {
+func checkHTTP(
+	ctx context.Context, conn net.Conn, e *balance.Endpoint, path string, http2 bool,
+) error {
 	transport := &http.Transport{
 		Protocols:              new(http.Protocols),
 		DialContext:            func(context.Context, string, string) (net.Conn, error) { return conn, nil },
@@ -32,6 +34,7 @@ func checkHTTP(ctx context.Context, conn net.Conn, e *balance.Endpoint, path str
 	if err != nil {
 		return fmt.Errorf("GET %s: %w", path, err)
 	}
+
 	request.Header.Set("User-Agent", userAgent)
 	response, err := transport.RoundTrip(request) // does not follow redirects
 	if err != nil {
@@ -39,6 +42,7 @@ func checkHTTP(ctx context.Context, conn net.Conn, e *balance.Endpoint, path str
 	}
 	defer response.Body.Close()
 	_, _ = io.CopyN(io.Discard, response.Body, maxResponse)
+
 	// gRPC servers reject a GET with 415, or with 200 and a gRPC error.
 	if response.StatusCode == http.StatusUnsupportedMediaType || response.Header.Get("Grpc-Status") != "" ||
 		strings.HasPrefix(response.Header.Get("Content-Type"), "application/grpc") {
@@ -46,8 +50,10 @@ func checkHTTP(ctx context.Context, conn net.Conn, e *balance.Endpoint, path str
 			"or add the port that serves this path to the Service",
 			path, response.StatusCode, lb.AnnotationL7Health), wrongProtocol}
 	}
+
 	if response.StatusCode < 200 || response.StatusCode >= 400 {
-		return checkError{fmt.Errorf("GET %s: status %d", path, response.StatusCode), kindOfStatus(response.StatusCode)}
+		return checkError{fmt.Errorf("GET %s: status %d",
+			path, response.StatusCode), kindOfStatus(response.StatusCode)}
 	}
 	return nil
 }
@@ -85,6 +91,7 @@ func checkGRPC(ctx context.Context, conn net.Conn, e *balance.Endpoint, service 
 	if err != nil {
 		return fmt.Errorf("gRPC health: %w", err)
 	}
+
 	request.Header.Set("Content-Type", "application/grpc")
 	request.Header.Set("Te", "trailers")
 	request.Header.Set("User-Agent", userAgent)
@@ -97,10 +104,12 @@ func checkGRPC(ctx context.Context, conn net.Conn, e *balance.Endpoint, service 
 	if err != nil {
 		return fmt.Errorf("gRPC health: %w", err)
 	}
+
 	status := response.Trailer.Get("Grpc-Status")
 	if status == "" {
 		status = response.Header.Get("Grpc-Status") // trailers only
 	}
+
 	if response.StatusCode != http.StatusOK || status != "0" {
 		kind := reportedUnhealthy
 		if status == "" || status == "5" || status == "12" { // not gRPC, NOT_FOUND, UNIMPLEMENTED
@@ -112,6 +121,7 @@ func checkGRPC(ctx context.Context, conn net.Conn, e *balance.Endpoint, service 
 			kind,
 		}
 	}
+
 	if serving := parseHealthResponse(body); serving != 1 {
 		return checkError{
 			fmt.Errorf("gRPC health of service %q: %s",

@@ -46,8 +46,9 @@ type Dial func(ctx context.Context, e *balance.Endpoint) (net.Conn, error)
 // canceled.
 func Run(ctx context.Context, table *balance.Table, dial Dial, log *slog.Logger) {
 	r := &runner{
-		dial: dial, log: log, slots: make(chan struct{}, maxConcurrent), checked: map[*balance.Endpoint]struct{}{},
-		pods: map[podKey]*pod{}, distantSlots: make(chan struct{}, maxConcurrent),
+		dial: dial, log: log, slots: make(chan struct{}, maxConcurrent),
+		checked: map[*balance.Endpoint]struct{}{},
+		pods:    map[podKey]*pod{}, distantSlots: make(chan struct{}, maxConcurrent),
 	}
 	defer r.tasks.Wait()
 	for {
@@ -79,8 +80,10 @@ func (r *runner) begin(ctx context.Context, p *balance.Port) {
 	if p.Route().Options.Health.Kind == lb.HealthNone {
 		return
 	}
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	for _, e := range p.Endpoints() {
 		if _, ok := r.checked[e]; ok {
 			continue
@@ -112,10 +115,12 @@ func (r *runner) watch(ctx context.Context, d *pod, p *probe) (unwanted bool) {
 			r.report(d, p, check, nil)
 			return true
 		}
+
 		follows, err := r.recheck(ctx, d, p, check)
 		if ctx.Err() != nil {
 			return false
 		}
+
 		failures++
 		if err == nil || follows {
 			failures = 0
@@ -124,6 +129,7 @@ func (r *runner) watch(ctx context.Context, d *pod, p *probe) (unwanted bool) {
 		if failures == 0 || failures >= unhealthyThreshold || !ever {
 			r.report(d, p, check, err)
 		}
+
 		for i := 0; i == 0 || (i < quarantineFactor && e.Target().Quarantined); i++ {
 			if !wait(ctx, e, jittered(check.Interval)) {
 				return false
@@ -135,16 +141,20 @@ func (r *runner) watch(ctx context.Context, d *pod, p *probe) (unwanted bool) {
 // recheck checks an endpoint. A port that follows another one is usually only
 // connected to, which keeps requests it cannot parse out of the server's log.
 // follows is then true, and err is the port's previous result.
-func (r *runner) recheck(ctx context.Context, d *pod, p *probe, check lb.HealthCheck) (follows bool, err error) {
+func (r *runner) recheck(
+	ctx context.Context, d *pod, p *probe, check lb.HealthCheck,
+) (follows bool, err error) {
 	d.mu.Lock()
 	last := p.err
 	follows = p.check == check && kindOf(last) >= notServed && !p.serves() &&
 		slices.ContainsFunc(d.probes, (*probe).serves)
 	d.mu.Unlock()
+
 	p.rounds++
 	if !follows || p.rounds%rediscover == 0 {
 		return false, r.check(ctx, p.endpoint, check)
 	}
+
 	check.Kind = lb.HealthTCP
 	if err := r.check(ctx, p.endpoint, check); err != nil {
 		return false, err
@@ -158,6 +168,7 @@ func (r *runner) check(ctx context.Context, e *balance.Endpoint, check lb.Health
 	if e.RTT() > distantRTT {
 		slots = r.distantSlots
 	}
+
 	select {
 	case slots <- struct{}{}:
 	case <-ctx.Done():

@@ -88,10 +88,12 @@ func (r *runner) join(e *balance.Endpoint) (d *pod, p *probe, leave func()) {
 	if r.pods[key] == nil {
 		r.pods[key] = new(pod)
 	}
+
 	d = r.pods[key]
 	p = &probe{endpoint: e}
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
 	d.probes = append(d.probes, p)
 	return d, p, func() {
 		d.mu.Lock()
@@ -107,15 +109,18 @@ func (r *runner) join(e *balance.Endpoint) (d *pod, p *probe, leave func()) {
 func (r *runner) report(d *pod, p *probe, check lb.HealthCheck, err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
 	p.check = check
 	p.err = err
 	if check.Kind == lb.HealthNone {
 		p.endpoint.SetHealthy(true, "")
 		return
 	}
+
 	if err == nil || kindOf(err) == reportedUnhealthy {
 		servedBy(p.endpoint.Port()).Store(check)
 	}
+
 	for _, each := range d.probes {
 		if known, err := d.verdict(each); known {
 			r.setHealth(each.endpoint, err)

@@ -23,9 +23,11 @@ func (x *transfer) forwardInterim(u *upstream) error {
 			window = now
 			n = 0
 		}
+
 		if n == maxInterim {
 			return badStatus
 		}
+
 		if is100 := x.resp.status == http.StatusContinue; x.req.minor == 1 && !(is100 && continued) {
 			x.continued = x.continued || is100
 			request := x.out
@@ -38,11 +40,13 @@ func (x *transfer) forwardInterim(u *upstream) error {
 				return errClientGone
 			}
 		}
+
 		x.resp.skipInterim()
 		if err := u.next(); err != nil {
 			return err
 		}
 	}
+
 	if x.resp.status == http.StatusSwitchingProtocols && (!x.req.forwardsUpgrade() || x.resp.upgrade == nil) {
 		return badSwitch
 	}
@@ -59,6 +63,7 @@ func (x *transfer) forwardResponse(e *balance.Endpoint, u *upstream) balance.Out
 	if time.Since(x.record.Began) < impatience || !x.c.sentFIN() {
 		return x.sendResponse(e, u)
 	}
+
 	// A write to a client that has left succeeds, just like one to a client that
 	// has only half-closed. Its kernel's reaction tells them apart.
 	outcome := x.sendResponse(e, u)
@@ -93,16 +98,19 @@ func (x *transfer) sendResponse(e *balance.Endpoint, u *upstream) balance.Outcom
 		x.uploading() || c.shouldClose() {
 		c.closing = true
 	}
+
 	last := x.resp.isLastOn(u)
 	if last && u.owner != nil {
 		c.closing = true // The client learns that it has to log in again.
 	}
+
 	x.record.Status = x.resp.status
 	x.markResponding()
 	x.armBody(scopeBoth)
 	if err := x.deliverHead(part); err != nil {
 		return x.abortResponse(u, errClientGone)
 	}
+
 	unread := x.delivery.replaced && !x.resp.bodyDone()
 	if !x.resp.bodyDone() && !unread {
 		u.phase = phaseBody
@@ -111,6 +119,7 @@ func (x *transfer) sendResponse(e *balance.Endpoint, u *upstream) balance.Outcom
 			return x.abortResponse(u, err)
 		}
 	}
+
 	x.record.Out = x.delivered()
 	c.arm(time.Time{}, scopeBackend)
 	c.setUpstream(nil)
@@ -179,6 +188,7 @@ func (x *transfer) abortResponse(u *upstream, err error) balance.Outcome {
 		// could discard data that it has not read yet.
 		c.closing = true
 	}
+
 	c.setUpstream(nil)
 	u.close()
 	switch {
@@ -215,6 +225,7 @@ func (u *upstream) copyBody(fd uintptr) bool {
 	if !x.resp.chunked && !x.resp.closeDelimited {
 		size = int(min(int64(size), x.resp.remaining))
 	}
+
 	b := takeBuffer(size)
 	defer b.release()
 	for {
@@ -225,6 +236,7 @@ func (u *upstream) copyBody(fd uintptr) bool {
 		if fd == noFD {
 			x.attempt.Awaits(x.resp.remaining > 0) // The read blocks.
 		}
+
 		n, err := u.tryRead(fd, into)
 		switch {
 		case err == errAgain:
@@ -252,6 +264,7 @@ func (u *upstream) copyBody(fd uintptr) bool {
 			u.err = p
 			return true
 		}
+
 		c.extend(&x.deadlines)
 		if x.resp.bodyDone() {
 			x.resp.surplus = taken < n

@@ -46,7 +46,9 @@ type Destination struct {
 }
 
 // Connect takes a pooled connection, or opens one.
-func Connect(ctx context.Context, env *exchange.Env, client *exchange.Client, to Destination) (*Call, error) {
+func Connect(
+	ctx context.Context, env *exchange.Env, client *exchange.Client, to Destination,
+) (*Call, error) {
 	d := dialer{ctx: ctx, env: env, client: client, tls: to.TLS}
 	u, err := d.acquire(to.Endpoint, to.Pin, to.Fresh, time.Now().Add(maxConnectionWait))
 	if err != nil {
@@ -61,10 +63,12 @@ func Reuse(env *exchange.Env, client *exchange.Client, to Destination) *Call {
 	if to.Fresh || to.Pin != nil {
 		return nil
 	}
+
 	p := poolOf(to.Endpoint)
 	p.mu.Lock()
 	u := p.takeIdle(poolKey{client.Toward(to.Endpoint.Port()).Tag(), to.TLS})
 	p.mu.Unlock()
+
 	switch {
 	case u == nil:
 		return nil
@@ -226,6 +230,7 @@ func (c *Call) Detach(reuse bool) {
 			!x.resp.isLastOn(u) &&
 			u.sent == len(u.request)
 	}
+
 	if reuse {
 		u.returnToPool(c.e, time.Now(), c.c.env.Limits.UpstreamIdle)
 	} else {

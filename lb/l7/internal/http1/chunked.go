@@ -79,9 +79,11 @@ func (c *chunked) feed(p []byte) (n int, err *protocolError) {
 			}
 			continue
 		}
+
 		if err := c.next(p[n]); err != nil {
 			return n, err
 		}
+
 		if !c.strip && c.state != chunkSpace {
 			if c.kept < n {
 				p[c.kept] = p[n]

@@ -26,10 +26,12 @@ func (x *transfer) receive(e *balance.Endpoint) {
 	if !x.plan.Inspects() {
 		return
 	}
+
 	d := &x.delivery
 	h := &x.resp
 	d.page, d.replaced = x.plan.Receive(exchange.Response{
-		Endpoint: e, Status: h.status, Length: h.length, Head: string(x.req.method) == http.MethodHead,
+		Endpoint: e, Status: h.status, Length: h.length,
+		Head: string(x.req.method) == http.MethodHead,
 	}, h.joined)
 	h.strip = d.replaced || x.plan.Compresses()
 	if x.plan.Compresses() {
@@ -79,9 +81,11 @@ func (x *transfer) addCompressed(part []byte, last bool) {
 		x.out = x.out.add(strconv.AppendInt(size[:0], int64(len(part)), 16)).addString("\r\n")
 		x.out = x.out.add(part).addString("\r\n")
 	}
+
 	if !last {
 		return
 	}
+
 	x.plan.EndCompression()
 	switch {
 	case !d.rechunked:

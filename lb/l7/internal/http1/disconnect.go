@@ -38,13 +38,16 @@ func (c *conn) propagateDisconnect(u *upstream) {
 	if c.Raw == nil {
 		return
 	}
+
 	// On TLS, peeking means reading. The lock keeps the connection's goroutine
 	// from concluding meanwhile that nothing is buffered.
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if c.served.Load() != u {
 		return
 	}
+
 	state := peerOpen
 	c.Raw.Control(func(fd uintptr) { state = c.pollPeer(fd) })
 	if u.clientState >= state {
@@ -60,6 +63,7 @@ func (c *conn) propagateDisconnect(u *upstream) {
 	if state == peerHalfClosed && u.x.toHTTP2 && !c.Encrypted() && u.x.probe.mayBeWaiting(&c.link) {
 		return
 	}
+
 	u.clientState = state
 	if state == peerGone || !u.closeWrite() {
 		u.conn.SetDeadline(longAgo) // Close would wait for the reader.
@@ -72,12 +76,14 @@ func (l *link) pollPeer(fd uintptr) peerState {
 	if l.Encrypted() {
 		p[0].Events |= unix.POLLIN // close_notify may come without a FIN.
 	}
+
 	if n, err := unix.Poll(p, 0); (err != nil || n == 0) && !l.Buffered() {
 		return peerOpen
 	}
 	if p[0].Revents&(unix.POLLERR|unix.POLLHUP) != 0 {
 		return peerGone
 	}
+
 	// Unread requests may precede the EOF.
 	switch l.Peek(fd) {
 	case nil, errAgain:

@@ -42,6 +42,7 @@ func (p *finProbe) mayBeWaiting(client *link) bool {
 		return true // The write in progress is a probe.
 	}
 	defer p.mu.Unlock()
+
 	switch {
 	case p.probed:
 	case !p.inBody:

@@ -34,6 +34,7 @@ func (a awaited) ReadAhead(p *exchange.Plan, n int) []byte {
 			return nil
 		}
 	}
+
 	body := bytes.Clone(a.body())
 	if a.chunked {
 		decoder := chunked{strip: true}
@@ -62,6 +63,7 @@ func (x *transfer) readAhead(n int64) (failed *protocolError) {
 		// r.in must not move, because the parsed headers point into it.
 		r.ahead = append([]byte{}, r.body()...)
 	}
+
 	c.arm(x.plan.PeekDeadline(&c.env.Limits, r.received()), scopeBoth)
 	if r.minor == 1 && !x.continued && exchange.ExpectsContinue(r) {
 		x.continued = true
@@ -69,6 +71,7 @@ func (x *transfer) readAhead(n int64) (failed *protocolError) {
 			return aheadLost
 		}
 	}
+
 	err := c.loop(func(fd uintptr) bool {
 		b := takeBuffer(smallBuffer)
 		defer b.release()
@@ -107,6 +110,7 @@ func (x *transfer) addAhead(p []byte) (err *protocolError) {
 		n = int(min(int64(len(p)), r.length-r.received()))
 		r.complete = r.received()+int64(n) == r.length
 	}
+
 	r.ahead = append(r.ahead, p[:n]...)
 	x.pipelined = append(x.pipelined, p[n:]...)
 	if len(r.ahead) > maxAhead || x.plan.Exceeds(r.received()) {

@@ -75,14 +75,18 @@ func (x *transfer) pin() {
 }
 
 // acquire is like connect, but gives a pinned client a private connection.
-func (d *dialer) acquire(e *balance.Endpoint, pin *exchange.Pin, fresh bool, until time.Time) (*upstream, error) {
+func (d *dialer) acquire(
+	e *balance.Endpoint, pin *exchange.Pin, fresh bool, until time.Time,
+) (*upstream, error) {
 	if pin == nil {
 		return d.connect(e, fresh, until)
 	}
+
 	own := exchange.PinnedConns[*privateConns](pin, e, d.client.Toward(e.Port()).Tag(), newPrivateConns)
 	if u := own.take(d.tls); u != nil {
 		return u, nil
 	}
+
 	u, err := d.connect(e, fresh, until)
 	if err == nil {
 		u.leavePool()

@@ -25,11 +25,13 @@ func (r *replay) record(p []byte) (overflowed bool) {
 	if r.state.Load() == discarding {
 		return false
 	}
+
 	r.room -= len(p)
 	if r.room < 0 && r.state.CompareAndSwap(recording, discarding) {
 		r.release()
 		return true
 	}
+
 	if r.body == nil {
 		r.body = takeBuffer(len(p))
 	}
@@ -62,6 +64,7 @@ func (x *transfer) rewind() *protocolError {
 	if up == nil {
 		return nil
 	}
+
 	c.readUntil(longAgo)
 	<-up.done
 	c.readUntil(time.Time{})
@@ -69,6 +72,7 @@ func (x *transfer) rewind() *protocolError {
 	if up.bodyErr != nil {
 		return up.bodyErr
 	}
+
 	if body := up.replay.body; body != nil {
 		x.out = x.out.add(body.bytes())
 		x.replayed += body.len()

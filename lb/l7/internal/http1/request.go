@@ -128,9 +128,11 @@ func (r *request) encode(client *exchange.Client, toHTTP2 bool) *buffer {
 	} else {
 		out = out.add(r.method).addString(" * HTTP/1.1\r\n")
 	}
+
 	if r.authority != nil {
 		out = out.addString("Host: ").add(r.authority).addString("\r\n")
 	}
+
 	proto := false
 	forwards := client.Server == nil
 	out = r.addFields(out, func(f *field) bool {
@@ -185,6 +187,7 @@ func (r *request) addForwarded(out *buffer, client netip.Addr, proto bool) *buff
 			}
 		}
 	}
+
 	var address [64]byte
 	out = out.add(client.AppendTo(address[:0])).addString("\r\n")
 	if !proto {

@@ -19,8 +19,9 @@ func (x *transfer) progress() exchange.Progress {
 	grpc := bytes.HasPrefix(x.req.find("content-type"), []byte("application/grpc"))
 	return exchange.Progress{
 		GRPC: -1, Sent: true, Uploading: x.uploading(),
-		Idempotent: x.req.idempotent(), Replayable: x.replayable(), MayResend: x.retries < options.Retries,
-		Pinned: x.c.client.Pin() != nil, HasDeadline: x.req.find("grpc-timeout") != nil,
+		Idempotent: x.req.idempotent(), Replayable: x.replayable(),
+		MayResend: x.retries < options.Retries,
+		Pinned:    x.c.client.Pin() != nil, HasDeadline: x.req.find("grpc-timeout") != nil,
 		RetryUnavailable: grpc && options.RetryUnavailable, Rule: x.plan.Retry(),
 	}
 }
@@ -54,6 +55,7 @@ func (x *transfer) handleConnectError(e *balance.Endpoint, err error) bool {
 	if passed(x.deadlines.earliest()) {
 		x.lastFailure = timedOut
 	}
+
 	if passed(x.deadlines.whole()) {
 		x.giveUp()
 		return false
@@ -64,8 +66,12 @@ func (x *transfer) handleConnectError(e *balance.Endpoint, err error) bool {
 // handleResponseError handles a missing or invalid response. It reports whether to
 // retry, and whether the cause was a stale pooled connection. If retry is
 // false, it has ended the request.
-func (x *transfer) handleResponseError(e *balance.Endpoint, u *upstream, err error) (retry, stale bool) {
+func (x *transfer) handleResponseError(
+	e *balance.Endpoint, u *upstream, err error,
+) (retry, stale bool) {
 	c := x.c
+
+	// Note how far the attempt got, before closing the connection discards that.
 	expired := c.timedOut()
 	x.up.awaitIfClosed(err)
 	started := (x.resp.buf != nil && x.resp.buf.len() > 0) || x.record.Status != 0
@@ -84,8 +90,11 @@ func (x *transfer) handleResponseError(e *balance.Endpoint, u *upstream, err err
 	}
 
 	var ending exchange.Ending
-	switch bad, gone := x.up.clientError(); {
-	case errors.Is(err, errClientGone), u.clientState != peerOpen && !expired, gone && bad == nil:
+	bad, gone := x.up.clientError()
+	leftWhileWaiting := u.clientState != peerOpen && !expired
+	leftWhileUploading := gone && bad == nil
+	switch {
+	case errors.Is(err, errClientGone) || leftWhileWaiting || leftWhileUploading:
 		ending = exchange.ClientGone
 	case bad != nil:
 		x.attempt.End(balance.Neutral)
@@ -111,6 +120,7 @@ func (x *transfer) handleResponseError(e *balance.Endpoint, u *upstream, err err
 	if x.beginRetry(e, ending, j) {
 		return true, j.Retry == exchange.RetryFresh
 	}
+
 	x.lastFailure = failures[j.Reason]
 	x.giveUp()
 	return false, false
@@ -131,7 +141,9 @@ func (x *transfer) endingOfTimeout(e *balance.Endpoint, blocked bool) exchange.E
 
 // endingOfError classifies the error of a backend connection. started means that some
 // of the response has arrived, and untouched that nothing was sent.
-func endingOfError(e *balance.Endpoint, u *upstream, err error, started, untouched bool) exchange.Ending {
+func endingOfError(
+	e *balance.Endpoint, u *upstream, err error, started, untouched bool,
+) exchange.Ending {
 	switch {
 	case errors.Is(err, errStale), u.reused && untouched:
 		return exchange.Unsent
@@ -154,7 +166,9 @@ func endingOfError(e *balance.Endpoint, u *upstream, err error, started, untouch
 const maxRefusals = 5
 
 // beginRetry prepares the retry that a judgment allows, if the limits do too.
-func (x *transfer) beginRetry(e *balance.Endpoint, ending exchange.Ending, j exchange.Judgment) bool {
+func (x *transfer) beginRetry(
+	e *balance.Endpoint, ending exchange.Ending, j exchange.Judgment,
+) bool {
 	switch {
 	case j.Retry == exchange.NoRetry:
 		return false
@@ -204,6 +218,7 @@ func (x *transfer) discardForRetry(e *balance.Endpoint, u *upstream) bool {
 			return false
 		}
 	}
+
 	if !x.takeRetry() || !x.up.claimBody() {
 		return false
 	}

@@ -97,6 +97,7 @@ func (u *upstream) readResponse(fd uintptr) bool {
 		if x.resp.buf == nil {
 			x.resp.buf = x.newResponseBuffer()
 		}
+
 		n, err := u.tryRead(fd, x.resp.buf.space())
 		if err == errAgain {
 			if x.resp.buf.len() == 0 {
@@ -104,6 +105,7 @@ func (u *upstream) readResponse(fd uintptr) bool {
 			}
 			return false
 		}
+
 		if err != nil {
 			u.err = err
 			if err == io.EOF {
@@ -111,6 +113,7 @@ func (u *upstream) readResponse(fd uintptr) bool {
 			}
 			return true
 		}
+
 		u.acks.Received()
 		seen := x.resp.buf.len()
 		x.resp.buf.w += n
@@ -118,6 +121,7 @@ func (u *upstream) readResponse(fd uintptr) bool {
 		if err != nil {
 			u.err = err
 		}
+
 		if done || err != nil {
 			return true
 		}
@@ -140,6 +144,7 @@ func (u *upstream) parse(seen int) (bool, error) {
 	if x.resp.buf == nil || x.resp.buf.len() == 0 {
 		return false, nil
 	}
+
 	limits := &x.c.env.Limits
 	end := findResponseEnd(x.resp.buf.bytes(), seen)
 	switch {

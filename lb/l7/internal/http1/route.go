@@ -25,6 +25,7 @@ func (x *transfer) route() {
 	if x.spare == nil {
 		x.spare = new(exchange.Plan)
 	}
+
 	p := x.spare
 	x.plan = p
 	c.client.Router.Route(&x.req, p)
@@ -35,6 +36,7 @@ func (x *transfer) route() {
 		p.Status = err.status
 		p.Reason = err.text // The body cannot be forwarded.
 	}
+
 	if x.req.chunked && p.Status == 0 && p.ScreensTrailers() {
 		// The trailers may have come with the headers, before there was a plan.
 		x.req.coding.screen = p
@@ -44,6 +46,7 @@ func (x *transfer) route() {
 			p.EndMirrors(false)
 		}
 	}
+
 	x.record.Port = p.Admit(c.client, max(x.req.length, x.req.coding.data))
 	x.record.Route = p.Route
 	x.query, x.toHTTP2 = p.Query(c.client, &x.req), p.Speaks(lb.AppHTTP2)
@@ -110,6 +113,7 @@ func (x *transfer) acquire(e *balance.Endpoint, fresh bool, until time.Time) (*u
 	if !x.toHTTP2 {
 		return d.acquire(e, c.client.Pin(), fresh, until)
 	}
+
 	ctx, cancel := d.within(until)
 	defer cancel()
 	stream, err := bridge.Open(ctx, c.env, c.client, e, d.tls, x.query.Request)
@@ -118,6 +122,7 @@ func (x *transfer) acquire(e *balance.Endpoint, fresh bool, until time.Time) (*u
 	} else if err != nil {
 		return nil, err
 	}
+
 	u := &upstream{link: newLink(stream)}
 	u.step = u.readable
 	return u, nil

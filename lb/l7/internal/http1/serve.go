@@ -36,6 +36,7 @@ func (c *conn) serve() (idle bool) {
 		c.x.record.Began = time.Now()
 		c.unparsed = true
 	}
+
 	for {
 		err := c.loop(c.step)
 		if c.idle && (err == nil || c.timedOut()) && !c.ended.Load() {
@@ -55,12 +56,14 @@ func (c *conn) serve() (idle bool) {
 			break
 		}
 	}
+
 	if pin := c.client.Pin(); pin != nil {
 		pin.End()
 	}
 	if c.closing && !c.aborting {
 		c.linger()
 	}
+
 	c.conn.Close()
 	if c.x != nil {
 		c.x.release()
@@ -88,9 +91,11 @@ func (c *conn) readable(fd uintptr) bool {
 			}
 			continue
 		}
+
 		if c.x == nil {
 			c.x = c.begin()
 		}
+
 		x := c.x
 		n, err := c.tryRead(fd, x.req.in.space())
 		switch {
@@ -105,6 +110,7 @@ func (c *conn) readable(fd uintptr) bool {
 		if x.req.in.len() == 0 {
 			x.record.Began = time.Now()
 		}
+
 		shortRead = n < len(x.req.in.space())
 		x.req.in.w += n
 		c.unparsed = true
@@ -131,6 +137,7 @@ func (c *conn) await() bool {
 		c.arm(after(c.x.record.Began, limits.HeaderTimeout), scopeClient)
 		return false
 	}
+
 	c.x.release()
 	c.x = nil
 	wait := limits.IdleTimeout
@@ -155,14 +162,20 @@ func (c *conn) handle() {
 	if len(b) >= 4 && end == 4 && b[0] == '\r' {
 		p = badLine
 	}
-	tooLarge := limits.HeaderBytes > 0 && (end > limits.HeaderBytes || (end == 0 && len(b) >= limits.HeaderBytes))
+
+	tooLarge := limits.HeaderBytes > 0 &&
+		(end > limits.HeaderBytes || (end == 0 && len(b) >= limits.HeaderBytes))
 	switch {
 	case p != nil:
+
+	// It is rejected below.
 	case tooLarge && bytes.IndexByte(b[:min(limits.HeaderBytes, len(b))], '\n') < 0:
+		// Not even the request line fits.
 		p = targetTooLong
 	case tooLarge:
 		p = headersTooLarge
 	case end == 0:
+		// The headers are incomplete. The next scan resumes here.
 		x.req.scanned = len(b)
 		if len(x.req.in.space()) == 0 {
 			x.req.in = x.req.in.grown(2 * len(b))
@@ -175,6 +188,9 @@ func (c *conn) handle() {
 		c.reject(p)
 		return
 	}
+
+	// Find how much of the buffer is this request's body. The next request may follow
+	// it.
 	x.req.coding = chunked{}
 	n := len(b) - end
 	switch h := &x.req; {
@@ -238,6 +254,7 @@ func (c *conn) shouldClose() bool {
 	if c.client.Router != nil {
 		return c.ended.Load()
 	}
+
 	select {
 	case <-c.client.Port.Gone():
 		return true
@@ -260,6 +277,7 @@ func (c *conn) linger() {
 	if c.Raw == nil || c.ended.Load() || !c.closeWrite() {
 		return
 	}
+
 	c.deadline.Store(noDeadline)
 	end := time.Now().Add(lingerTime)
 	c.readUntil(sooner(end, time.Now().Add(lingerPause)))

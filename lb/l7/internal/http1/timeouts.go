@@ -92,6 +92,7 @@ func (c *conn) checkDeadline(now int64) {
 		c.abandonBackend(e, d)
 		return
 	}
+
 	b := ioScope(d & 3)
 	due := func(at int64) bool { return at > 0 && at <= now }
 	if (due(c.stall.Load()) || due(c.slowRead.Load())) && d != fired {
@@ -99,11 +100,14 @@ func (c *conn) checkDeadline(now int64) {
 	} else if d <= 0 || d > now {
 		return
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if !c.deadline.CompareAndSwap(d, fired) {
 		return
 	}
+
 	switch b {
 	case scopeClient:
 		c.conn.SetReadDeadline(longAgo)
@@ -123,6 +127,7 @@ func (x *transfer) awaitBody(waiting bool) {
 	if !x.req.chunked {
 		received = x.req.length - x.up.remaining
 	}
+
 	// A client that expects 100 Continue is waiting for the backend at first.
 	deadline := x.plan.AwaitUpload(waiting && (received > 0 || !x.req.expects), received)
 	if waiting {
@@ -131,6 +136,7 @@ func (x *transfer) awaitBody(waiting bool) {
 	if !deadline.IsZero() {
 		at = deadline.UnixNano()
 	}
+
 	// A wakeup without data, such as for a TLS key update, does not restart it.
 	if old := c.stall.Load(); old != fired && (old == noDeadline) != (at == noDeadline) {
 		c.stall.CompareAndSwap(old, at)

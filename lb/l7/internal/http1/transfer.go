@@ -66,6 +66,7 @@ func (x *transfer) clear() {
 	if x.plan != nil {
 		x.plan.Reset()
 	}
+
 	c := x.c
 	in := x.req.in
 	req := x.req.head
@@ -172,6 +173,8 @@ func (x *transfer) run() {
 		if !u.reused && !x.toHTTP2 {
 			x.attempt.Dialed()
 		}
+
+		// A dial or an earlier try has taken time, in which the client may have left.
 		if (tries > 0 || !u.reused) && x.clientGaveUp() {
 			u.close()
 			x.attempt.End(balance.Neutral)
@@ -240,6 +243,7 @@ func (x *transfer) end() {
 	if len(rest) > 0 {
 		x.req.in = x.req.in.add(rest)
 	}
+
 	x.clear()
 	switch {
 	case c.closing:
@@ -247,6 +251,7 @@ func (x *transfer) end() {
 		x.req.in.r = 0
 		x.req.in.w = 0
 	default:
+		// The client has pipelined another request. Move it to the front of the buffer.
 		c.unparsed = true
 		x.record.Began = time.Now()
 		if x.req.in.r > 0 {

@@ -29,6 +29,7 @@ func (x *transfer) switchProtocols(u *upstream) balance.Outcome {
 	if _, err := c.conn.Write(x.out.bytes()); err != nil {
 		return x.abortResponse(u, errClientGone)
 	}
+
 	t := &tunnel{client: c, backend: u, deadlines: x.deadlines}
 	t.out.Add(int64(len(first)))
 	t.run(before)

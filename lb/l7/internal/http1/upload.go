@@ -100,6 +100,7 @@ func (x *transfer) uploadMore(fd uintptr, u *upstream) bool {
 		if !x.req.chunked {
 			into = into[:min(int64(len(into)), up.remaining)]
 		}
+
 		n, err := c.tryRead(fd, into)
 		x.awaitBody(err == errAgain)
 		switch {
@@ -125,6 +126,7 @@ func (x *transfer) uploadMore(fd uintptr, u *upstream) bool {
 			up.remaining -= int64(n)
 			up.complete = up.remaining == 0
 		}
+
 		if up.complete && taken < n {
 			up.rest = append([]byte(nil), into[taken:n]...)
 		}
@@ -135,10 +137,12 @@ func (x *transfer) uploadMore(fd uintptr, u *upstream) bool {
 		if up.replay.record(into[:taken]) {
 			c.awaited.Store(nil) // No other backend can take over now.
 		}
+
 		if _, err := u.conn.Write(into[:taken]); err != nil {
 			up.complete = false
 			return true // The backend stopped reading; it may have responded.
 		}
+
 		c.extend(&x.deadlines)
 		if up.complete {
 			return true
@@ -151,13 +155,16 @@ func (x *transfer) finishUpload() {
 	c := x.c
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if c.up != nil && len(x.up.rest) == 0 {
 		c.served.Store(c.up)
 	}
+
 	x.deadlines.endUpload()
 	if x.up.responding {
 		return
 	}
+
 	at := x.deadlines.forResponse()
 	d := c.deadline.Load()
 	to := noDeadline
@@ -198,6 +205,7 @@ func (x *transfer) awaitUpload() {
 	if x.up == nil {
 		return
 	}
+
 	wait := lastWriteWait
 	if x.resp.isChallenge() && x.req.bindsConnection && (!x.req.expects || x.continued) {
 		wait = challengeWait
@@ -206,6 +214,7 @@ func (x *transfer) awaitUpload() {
 	} else if x.c.client.Pin() != nil {
 		wait = exchange.PinnedWriteWait
 	}
+
 	timer := time.NewTimer(wait)
 	defer timer.Stop()
 	select {

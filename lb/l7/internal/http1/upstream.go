@@ -85,11 +85,13 @@ func (d *dialer) connect(e *balance.Endpoint, fresh bool, until time.Time) (*ups
 	p := poolOf(e)
 	key := d.key(e)
 	options := &e.Port().Route().Options
+
 	p.mu.Lock()
 	var u *upstream
 	if !fresh {
 		u = p.takeIdle(key)
 	}
+
 	if u != nil {
 		p.mu.Unlock()
 		if u.expired() {
@@ -98,6 +100,7 @@ func (d *dialer) connect(e *balance.Endpoint, fresh bool, until time.Time) (*ups
 		}
 		return u, nil
 	}
+
 	switch {
 	case options.MaxConnections <= 0 || p.open < options.MaxConnections:
 		p.open++
@@ -139,12 +142,15 @@ func (u *upstream) expired() bool {
 }
 
 // wait waits for a connection, or returns nil when the caller may open one.
-func (d *dialer) wait(e *balance.Endpoint, ready chan *upstream, until time.Time) (*upstream, error) {
+func (d *dialer) wait(
+	e *balance.Endpoint, ready chan *upstream, until time.Time,
+) (*upstream, error) {
 	p := poolOf(e)
 	ctx, cancel := d.within(until)
 	defer cancel()
 	select {
 	case u := <-ready:
+		// A connection with another identity or other TLS settings gives only its slot.
 		if u != nil && u.key != d.key(e) {
 			u.conn.Close()
 			u = nil
@@ -152,12 +158,15 @@ func (d *dialer) wait(e *balance.Endpoint, ready chan *upstream, until time.Time
 		return u, nil
 	case <-ctx.Done():
 	}
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if i := slices.Index(p.waiting, ready); i >= 0 {
 		p.waiting = slices.Delete(p.waiting, i, i+1)
 		return nil, exchange.ErrOverflow
 	}
+
+	// The wait was served just as it ended, so the slot must be passed on.
 	if u := <-ready; u != nil {
 		u.conn.Close()
 	}
@@ -169,6 +178,7 @@ func (d *dialer) dial(p *pool, e *balance.Endpoint, until time.Time) (*upstream,
 	if d.tls == nil { // A handshake has a timeout of its own.
 		until = sooner(until, after(time.Now(), lb.ConnectTimeout(d.env.Limits.ConnectTimeout, e.RTT())))
 	}
+
 	ctx, cancel := d.within(until)
 	defer cancel()
 	pod := d.client.Toward(e.Port())
@@ -179,6 +189,7 @@ func (d *dialer) dial(p *pool, e *balance.Endpoint, until time.Time) (*upstream,
 		p.mu.Unlock()
 		return nil, err
 	}
+
 	u := &upstream{link: newLink(socket), pool: p, key: poolKey{pod.Tag(), d.tls}}
 	u.step = u.readable
 	u.acks = d.env.Silence.Follow(socket, balance.Path{Endpoint: e, Identity: pod.Identity})
@@ -232,6 +243,7 @@ func (u *upstream) returnToPool(e *balance.Endpoint, now time.Time, idle time.Du
 	if u.x.resp.keepAliveParams != nil {
 		u.idleTimeout = u.x.resp.idleTimeout
 	}
+
 	u.x = nil
 	u.request = nil
 	u.err = nil
@@ -247,18 +259,23 @@ func (u *upstream) returnToPool(e *balance.Endpoint, now time.Time, idle time.Du
 		u.owner.put(u)
 		return
 	}
+
 	p := u.pool
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
+	// The request that has waited longest gets the connection.
 	if len(p.waiting) > 0 {
 		ready := p.waiting[0]
 		p.waiting = slices.Delete(p.waiting, 0, 1)
 		ready <- u
 		return
 	}
+
 	if u.idleTimeout == 0 {
 		u.idleTimeout = p.idleTimeout
 	}
+
 	p.idle[u.key] = append(p.idle[u.key], u)
 	p.idleCount++
 	if !p.reaping {
@@ -283,11 +300,13 @@ func (p *pool) reapIdle(e *balance.Endpoint, idle time.Duration) {
 			removed = true
 		case now = <-tick.C:
 		}
+
 		p.mu.Lock()
 		for key, list := range p.idle {
 			list = slices.DeleteFunc(list, func(u *upstream) bool {
 				age := now.Sub(u.idleSince)
-				if !removed && (idle <= 0 || age < idle) && (u.idleTimeout == 0 || age < u.idleTimeout) {
+				expired := (idle > 0 && age >= idle) || (u.idleTimeout != 0 && age >= u.idleTimeout)
+				if !removed && !expired {
 					if !u.closedByPeer() {
 						return false
 					}
@@ -304,6 +323,7 @@ func (p *pool) reapIdle(e *balance.Endpoint, idle time.Duration) {
 				p.idle[key] = list
 			}
 		}
+
 		if p.idleCount == 0 {
 			p.reaping = false
 			p.mu.Unlock()

@@ -34,6 +34,7 @@ func (h *head) addFields(out *buffer, leftOut func(*field) bool) *buffer {
 		from = f.end
 		to = f.end
 	}
+
 	if from < to {
 		out = out.add(h.raw[from:to])
 	}
@@ -54,6 +55,7 @@ func (x *transfer) writeResponse(part []byte) {
 	if interim && h.status != http.StatusSwitchingProtocols {
 		edits = nil
 	}
+
 	out = h.addFields(out, func(f *field) bool {
 		return f.drop || (unframed && (f.kind == lengthField || f.kind == encodingField)) ||
 			(x.resp.strip && f.kind == encodingField) ||
@@ -63,6 +65,7 @@ func (x *transfer) writeResponse(part []byte) {
 	if x.delivery.rechunked {
 		out = out.addString("Transfer-Encoding: chunked\r\n")
 	}
+
 	switch {
 	case h.status == http.StatusSwitchingProtocols:
 		out = out.addString("Connection: Upgrade\r\nUpgrade: ").add(h.upgrade).addString("\r\n")
@@ -89,6 +92,7 @@ func (x *transfer) respond(status int, reason string, body []byte) {
 	if !x.req.complete || x.req.closing || x.req.minor == 0 || c.shouldClose() {
 		c.closing = true
 	}
+
 	x.out.release()
 	x.out = nil
 	out := takeBuffer(smallBuffer)
@@ -104,15 +108,18 @@ func (x *transfer) respond(status int, reason string, body []byte) {
 	if status == http.StatusMethodNotAllowed && x.plan == nil {
 		out = out.addString("Allow: GET, HEAD, POST, PUT, DELETE, OPTIONS\r\n")
 	}
+
 	out = addEdits(out, edits)
 	if c.closing {
 		out = out.addString("Connection: close\r\n")
 	}
+
 	out = out.addString("\r\n")
 	if string(x.req.method) != http.MethodHead {
 		out = out.add(body)
 		x.record.Out = int64(len(body))
 	}
+
 	x.out = out
 	if x.plan == nil {
 		x.armBody(scopeBoth)
@@ -120,6 +127,7 @@ func (x *transfer) respond(status int, reason string, body []byte) {
 		// The response may be about a route's deadline, so it needs one of its own.
 		c.arm(after(time.Now(), c.env.Limits.HeaderTimeout), scopeBoth)
 	}
+
 	if _, err := c.write(out.bytes()); err != nil {
 		x.record.Status = 0
 		c.abort()

@@ -81,9 +81,11 @@ func enforceMemoryLimit(clients []*client) {
 			exceeded = exceeded || totals[c.limits] > c.limits.HTTP2Memory
 		}
 	}
+
 	if !exceeded {
 		return
 	}
+
 	slices.SortFunc(clients, func(a, b *client) int { return cmp.Compare(b.memory, a.memory) })
 	for _, c := range clients {
 		if totals[c.limits] > c.limits.HTTP2Memory {
@@ -103,6 +105,7 @@ const hedgedCancels = 4
 func (c *client) countReset(b *batch) *connError {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	now := time.Now()
 	rate := float64(c.limits.Resets)
 	c.resets = 1 + max(0, c.resets-rate*now.Sub(c.lastReset).Seconds()-float64(c.completed*hedgedCancels))
@@ -114,6 +117,7 @@ func (c *client) countReset(b *batch) *connError {
 	if len(c.streams) == 0 {
 		return &connError{codeEnhanceYourCalm, "too many streams reset"}
 	}
+
 	// Open streams may finish, but no new one reaches a backend. The code is
 	// NO_ERROR because some clients fail all their streams on any other.
 	c.goAwayStage = 2

@@ -43,6 +43,7 @@ func (b *requestBody) advance(n int) {
 	if !b.replayable {
 		b.discardSent()
 	}
+
 	for b.backlog != nil && len(b.buf)+maxFrame <= defaultWindow {
 		part := b.backlog.first()
 		b.buf = append(b.buf, part...)

@@ -56,6 +56,7 @@ func readPreface(env *exchange.Env, x *exchange.Client) error {
 	if d := env.Limits.HeaderTimeout; d > 0 {
 		x.Conn.SetReadDeadline(time.Now().Add(d))
 	}
+
 	for len(x.Read) < len(Preface) {
 		if !strings.HasPrefix(Preface, string(x.Read)) {
 			break
@@ -67,11 +68,13 @@ func readPreface(env *exchange.Env, x *exchange.Client) error {
 			return err
 		}
 	}
+
 	if !strings.HasPrefix(string(x.Read), Preface) {
 		goAway := appendGoAway(appendSettings(nil), 0, codeProtocol, "not HTTP/2")
 		x.Conn.Write(goAway) //nolint:errcheck // It is closed anyway.
 		return errors.New("not HTTP/2")
 	}
+
 	x.Read = x.Read[len(Preface):]
 	x.Conn.SetReadDeadline(time.Time{})
 	return nil
@@ -103,6 +106,7 @@ func (c *client) sendSettings() {
 	if l.HeaderBytes > 0 {
 		pairs = append(pairs, settingHeaderList, uint32(l.HeaderBytes))
 	}
+
 	var b batch
 	c.queueControlFrame(&b, func(o []byte) []byte {
 		return appendWindow(appendSettings(o, pairs...), 0, connWindow-defaultWindow)
@@ -129,19 +133,23 @@ func (c *client) find(id uint32) *stream {
 	return c.streams[id]
 }
 
-func (c *client) headers(b *batch, id uint32, last bool, fields []hpack.HeaderField, tooLarge bool) *connError {
+func (c *client) headers(
+	b *batch, id uint32, last bool, fields []hpack.HeaderField, tooLarge bool,
+) *connError {
 	if id%2 == 0 {
 		return &connError{codeProtocol, "a client's stream with an even number"}
 	}
 	if id <= c.lastID {
 		return c.trailers(b, id, last && !tooLarge, fields)
 	}
+
 	c.lastID = id
 	c.mu.Lock()
 	full := c.allowed > 0 && len(c.streams) >= c.allowed
 	late := c.goAwayStage == 2
 	unread := len(c.out.buf) > maxOutput
 	c.mu.Unlock()
+
 	if unread {
 		return &connError{codeEnhanceYourCalm, "responses are not being read"}
 	}
@@ -151,19 +159,23 @@ func (c *client) headers(b *batch, id uint32, last bool, fields []hpack.HeaderFi
 	if full {
 		return c.refuse(b, id, codeRefused)
 	}
+
 	s, route := c.newStream(fields)
 	s.id = id
 	s.clientEnd = last
 	s.req.headerSize = c.listSize
 	defer s.mu.Unlock()
+
 	s.done = true // until admitted, for stale references from its previous use
 	if !s.req.parse() && !tooLarge {
 		return c.refuse(b, id, codeProtocol)
 	}
+
 	c.grpcClient = c.grpcClient || s.req.grpc
 	if last && s.req.length > 0 {
 		return c.refuse(b, id, codeProtocol)
 	}
+
 	c.mu.Lock()
 	late = c.goAwayStage == 2
 	if !late {
@@ -171,9 +183,11 @@ func (c *client) headers(b *batch, id uint32, last bool, fields []hpack.HeaderFi
 		c.streams[id] = s
 	}
 	c.mu.Unlock()
+
 	if late {
 		return c.ignore(id)
 	}
+
 	s.done = false
 	s.begin(b, route, tooLarge)
 	return nil
@@ -254,6 +268,7 @@ func (c *client) trailers(b *batch, id uint32, last bool, fields []hpack.HeaderF
 		}
 		return &connError{codeClosed, "HEADERS on a closed stream"}
 	}
+
 	s.mu.Lock()
 	ended := s.clientEnd
 	if !ended && last && validTrailers(fields) && (s.req.length < 0 || s.bodyReceived == s.req.length) {
@@ -267,6 +282,7 @@ func (c *client) trailers(b *batch, id uint32, last bool, fields []hpack.HeaderF
 		return nil
 	}
 	s.mu.Unlock()
+
 	if ended {
 		return c.streamError(b, s, id, codeClosed)
 	}
@@ -284,6 +300,7 @@ func (c *client) data(b *batch, id uint32, last bool, data []byte, padding int) 
 		}
 		return nil
 	}
+
 	s.mu.Lock()
 	bad := codeNone
 	s.bodyReceived += int64(len(data))
@@ -293,6 +310,7 @@ func (c *client) data(b *batch, id uint32, last bool, data []byte, padding int) 
 		s.uploadAbandoned = true
 		last = false
 	}
+
 	switch {
 	case s.clientEnd: // even if the response has just ended
 		bad = codeClosed
@@ -308,6 +326,7 @@ func (c *client) data(b *batch, id uint32, last bool, data []byte, padding int) 
 		s.mu.Unlock()
 		return c.streamError(b, s, id, bad)
 	}
+
 	s.record.In += int64(len(data))
 	s.upOutstanding += len(data) + padding
 	s.clientEnd = last
@@ -316,6 +335,7 @@ func (c *client) data(b *batch, id uint32, last bool, data []byte, padding int) 
 		s.mu.Unlock()
 		return nil
 	}
+
 	s.mirror(data)
 	s.body.add(data, s.bodyLimit())
 	s.creditClient(b, padding, false)
@@ -330,10 +350,12 @@ func (c *client) reset(b *batch, id uint32, _ code) *connError {
 		c.stopLingering(id)
 		return c.spendCredit()
 	}
+
 	s.mu.Lock()
 	early := s.resetTooEarly(time.Now())
 	s.clientGone(b, clientLeft)
 	s.mu.Unlock()
+
 	if !early {
 		return nil
 	}
@@ -366,10 +388,12 @@ func (c *client) cleanUp(err error) {
 		s.clientGone(&b, clientLeft)
 		s.mu.Unlock()
 	}
+
 	b.flush()
 	if pin := c.pin.Load(); pin != nil {
 		pin.End()
 	}
+
 	if _, ok := errors.AsType[*connError](err); ok {
 		// Drain the client's input briefly. Closing with unread data would send
 		// a TCP reset, and the client could lose the GOAWAY.

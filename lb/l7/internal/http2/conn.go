@@ -201,6 +201,7 @@ func (c *conn) run() error {
 			// which are half the cost of a call.
 			runtime.Gosched()
 		}
+
 		b.flush()
 		if f != nil {
 			c.mu.Lock()
@@ -210,9 +211,11 @@ func (c *conn) run() error {
 			c.flush()
 			return f
 		}
+
 		if err := c.fill(); err != nil {
 			return err
 		}
+
 		c.acks.Received()
 		if !c.gotData.Load() {
 			c.gotData.Store(true)
@@ -237,6 +240,7 @@ func (c *conn) fill() error {
 		copy(c.buf, c.buf[c.r:c.w])
 		c.r, c.w = 0, c.w-c.r
 	}
+
 	if len(c.preread) > 0 {
 		c.needBuffer()
 		n := copy(c.buf[c.w:], c.preread)
@@ -247,6 +251,7 @@ func (c *conn) fill() error {
 		}
 		return nil
 	}
+
 	if c.io.Raw == nil {
 		c.needBuffer()
 		n, err := c.socket.Read(c.buf[c.w:])
@@ -256,6 +261,7 @@ func (c *conn) fill() error {
 		}
 		return err
 	}
+
 	c.readErr = nil
 	if err := c.io.Raw.Read(c.readFunc); err != nil {
 		return err
@@ -344,11 +350,13 @@ func (c *conn) flush() (resume bool) {
 		c.mu.Unlock()
 		return false
 	}
+
 	c.flushing = true
 	for c.hasOutput() {
 		taken := c.takeOutput()
 		c.mu.Unlock()
 		n, err := c.writeSome(taken)
+
 		c.mu.Lock()
 		if err != nil {
 			full := err == transport.ErrAgain
@@ -366,6 +374,7 @@ func (c *conn) flush() (resume bool) {
 		}
 		c.keepSpare(taken)
 	}
+
 	c.finishFlush()
 	resume = len(c.blocked) > 0 && (c.window > 0 || c.headersBlocked)
 	c.mu.Unlock()
@@ -440,14 +449,17 @@ func (c *conn) writeRest(taken []byte, n int) {
 			c.closeNow()
 			return
 		}
+
 		c.mu.Lock()
 		c.keepSpare(taken)
 		resume := len(c.blocked) > 0 && len(c.out.buf) < outLowWater
 		c.mu.Unlock()
+
 		var b batch
 		if resume {
 			c.resume(&b)
 		}
+
 		// This flushes only the other connections, since c.flushing is still set.
 		b.flush()
 		c.mu.Lock()
@@ -456,6 +468,7 @@ func (c *conn) writeRest(taken []byte, n int) {
 			c.mu.Unlock()
 			return
 		}
+
 		taken = c.takeOutput()
 		rest = taken
 		c.mu.Unlock()
@@ -509,21 +522,25 @@ func (c *conn) sendHeaders(id uint32, fields []hpack.HeaderField, last bool) {
 	if c.dead {
 		return
 	}
+
 	c.messages++
 	start := len(c.out.buf)
 	flags := byte(flagEndHeaders)
 	if last {
 		flags |= flagEndStream
 	}
+
 	c.out.buf = appendHead(c.out.buf, 0, frameHeaders, flags, id)
 	for i := range fields {
 		c.enc.write(&fields[i])
 	}
+
 	n := len(c.out.buf) - start - frameHeaderLen
 	if n <= c.frameSize {
 		c.out.buf[start], c.out.buf[start+1], c.out.buf[start+2] = byte(n>>16), byte(n>>8), byte(n)
 		return
 	}
+
 	block := append([]byte(nil), c.out.buf[start+frameHeaderLen:]...)
 	c.out.buf = c.out.buf[:start]
 	for kind, flags := frameHeaders, flags&flagEndStream; len(block) > 0; kind, flags = frameContinuation, 0 {
@@ -543,6 +560,7 @@ func (c *conn) sendData(s *stream, id uint32, data []byte, window *int64, last b
 		if c.dead {
 			return sent
 		}
+
 		n := int(min(int64(len(data)), *window, c.window, int64(c.frameSize)))
 		if len(c.out.buf) >= outHighWater || n <= 0 {
 			if *window > 0 {
@@ -550,10 +568,12 @@ func (c *conn) sendData(s *stream, id uint32, data []byte, window *int64, last b
 			}
 			return sent
 		}
+
 		flags := byte(0)
 		if last && n == len(data) {
 			flags = flagEndStream
 		}
+
 		c.out.toBulk(frameHeaderLen + n)
 		c.out.buf = append(appendHead(c.out.buf, n, frameData, flags, id), data[:n]...)
 		*window -= int64(n)

@@ -34,6 +34,7 @@ func (c *conn) frame(b *batch, kind, flags byte, id uint32, p []byte) *connError
 	if c.blockID != 0 && (kind != frameContinuation || id != c.blockID) {
 		return &connError{codeProtocol, "a header block is interrupted"}
 	}
+
 	switch kind {
 	case frameData:
 		return c.onData(b, flags, id, p)
@@ -49,9 +50,13 @@ func (c *conn) frame(b *batch, kind, flags byte, id uint32, p []byte) *connError
 		case id == 0:
 			return &connError{codeProtocol, "PRIORITY of stream 0"}
 		case len(p) != 5:
-			c.queueControlFrame(b, func(o []byte) []byte { return appendReset(o, id, codeFrameSize) })
+			c.queueControlFrame(b, func(o []byte) []byte {
+				return appendReset(o, id, codeFrameSize)
+			})
 		case binary.BigEndian.Uint32(p)&lastStreamID == id:
-			c.queueControlFrame(b, func(o []byte) []byte { return appendReset(o, id, codeProtocol) })
+			c.queueControlFrame(b, func(o []byte) []byte {
+				return appendReset(o, id, codeProtocol)
+			})
 		}
 		return c.spendCredit()
 	case frameReset:
@@ -150,6 +155,7 @@ func (c *conn) countOverhead() *connError {
 			return &connError{codeEnhanceYourCalm, "too many frames that make no progress"}
 		}
 	}
+
 	c.mu.Lock()
 	full := len(c.out.buf) > maxOutput
 	c.mu.Unlock()
@@ -163,11 +169,13 @@ func (c *conn) onData(b *batch, flags byte, id uint32, p []byte) *connError {
 	if id == 0 || c.handler.neverOpened(id) {
 		return &connError{codeProtocol, "DATA on an idle stream"}
 	}
+
 	c.gotMessage = true
 	c.recvWindow -= len(p)
 	if c.recvWindow < 0 {
 		return &connError{codeFlow, "more DATA than the connection's window"}
 	}
+
 	c.recvUnacked += len(p)
 	if c.recvUnacked >= connUpdate {
 		n := c.recvUnacked
@@ -175,10 +183,12 @@ func (c *conn) onData(b *batch, flags byte, id uint32, p []byte) *connError {
 		c.recvWindow += n
 		c.recvUnacked = 0
 	}
+
 	data, f := unpad(flags, p)
 	if f != nil {
 		return f
 	}
+
 	last := flags&flagEndStream != 0
 	if len(data) == 0 && !last {
 		if f := c.spendCredit(); f != nil {
@@ -194,10 +204,12 @@ func (c *conn) onHeaders(b *batch, flags byte, id uint32, p []byte) *connError {
 	if id == 0 {
 		return &connError{codeProtocol, "HEADERS on stream 0"}
 	}
+
 	p, f := unpad(flags, p)
 	if f != nil {
 		return f
 	}
+
 	if flags&flagPriority != 0 {
 		if len(p) < 5 {
 			return &connError{codeFrameSize, "HEADERS too short for their priority"}
@@ -207,6 +219,7 @@ func (c *conn) onHeaders(b *batch, flags byte, id uint32, p []byte) *connError {
 		}
 		p = p[5:]
 	}
+
 	c.blockID = id
 	c.blockLast = flags&flagEndStream != 0
 	c.blockFrameCount = 0
@@ -227,6 +240,7 @@ func (c *conn) addBlock(b *batch, p []byte, whole bool) *connError {
 		(c.maxBlockBytes > 0 && len(c.block) > c.maxBlockBytes) {
 		return &connError{codeEnhanceYourCalm, "a header block that is too long"}
 	}
+
 	// Copy the fragment. The decoder retains its last input, which would pin
 	// the whole read buffer.
 	c.block = append(c.block, p...)
@@ -236,9 +250,11 @@ func (c *conn) addBlock(b *batch, p []byte, whole bool) *connError {
 		}
 		return nil
 	}
+
 	if c.blockFrameCount > 1 {
 		c.blockStarted.Store(0)
 	}
+
 	c.credit += creditPerMessage
 	c.gotMessage = true
 	id := c.blockID
@@ -251,9 +267,11 @@ func (c *conn) addBlock(b *batch, p []byte, whole bool) *connError {
 	if err == nil {
 		err = c.dec.Close()
 	}
+
 	if err != nil {
 		return &connError{codeCompression, "a header block that can't be decoded"}
 	}
+
 	f := c.handler.headers(b, id, c.blockLast, c.fields, c.tooLarge)
 	clear(c.fields)
 	if cap(c.block) > 4096 {
@@ -300,16 +318,21 @@ func (c *conn) onSettings(b *batch, flags byte, id uint32, p []byte) *connError 
 			return f
 		}
 	}
+
 	// Other goroutines keep sending, and the peer may enforce its old window
 	// until it gets the ack. So apply a smaller window before the ack, and a
 	// larger one after.
 	if f := c.setInitialWindow(b, min(window, c.initialWindow)); f != nil {
 		return f
 	}
-	c.queueControlFrame(b, func(o []byte) []byte { return appendHead(o, 0, frameSettings, flagAck, 0) })
+
+	c.queueControlFrame(b, func(o []byte) []byte {
+		return appendHead(o, 0, frameSettings, flagAck, 0)
+	})
 	if f := c.setInitialWindow(b, window); f != nil {
 		return f
 	}
+
 	c.resume(b)
 	c.handler.settingsApplied(b)
 	return c.countOverhead()
@@ -319,6 +342,7 @@ func (c *conn) onSettings(b *batch, flags byte, id uint32, p []byte) *connError 
 func (c *conn) applySetting(name uint16, v uint32) *connError {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	switch name {
 	case settingTableSize:
 		c.tableSize = min(v, maxTableSize)
@@ -348,10 +372,12 @@ func (c *conn) setInitialWindow(b *batch, window int64) *connError {
 	if more == 0 {
 		return nil
 	}
+
 	c.mu.Lock()
 	c.initialWindow = window
 	all := slices.Collect(maps.Values(c.streams))
 	c.mu.Unlock()
+
 	for _, s := range all {
 		if f := c.addWindow(b, s, more, nil); f != nil {
 			return f
@@ -364,6 +390,7 @@ func (c *conn) onWindow(b *batch, id uint32, p []byte) *connError {
 	if len(p) != 4 {
 		return &connError{codeFrameSize, "WINDOW_UPDATE of a wrong length"}
 	}
+
 	n := int64(binary.BigEndian.Uint32(p) & maxWindow)
 	if id != 0 {
 		if c.handler.neverOpened(id) {
@@ -381,17 +408,21 @@ func (c *conn) onWindow(b *batch, id uint32, p []byte) *connError {
 		bad := codeFlow
 		return c.addWindow(b, s, n, &bad)
 	}
+
 	if n == 0 {
 		return &connError{codeProtocol, "WINDOW_UPDATE of nothing"}
 	}
+
 	c.mu.Lock()
 	c.window += n
 	over := c.window > maxWindow
 	resume := len(c.blocked) > 0
 	c.mu.Unlock()
+
 	if over {
 		return &connError{codeFlow, "the connection's window overflows"}
 	}
+
 	if resume {
 		c.resume(b)
 	}
@@ -408,6 +439,7 @@ func (c *conn) addWindow(b *batch, s *stream, n int64, stream *code) *connError 
 		s.mu.Unlock()
 		return nil
 	}
+
 	w := c.handler.window(s)
 	*w += n
 	over := *w > maxWindow
@@ -421,6 +453,7 @@ func (c *conn) addWindow(b *batch, s *stream, n int64, stream *code) *connError 
 		c.handler.pump(b, s)
 	}
 	s.mu.Unlock()
+
 	if !over {
 		return nil
 	}

@@ -38,6 +38,7 @@ func (r *relay) appendHead(out []byte) []byte {
 	if s.translated && len(forwarded.Host()) == 0 {
 		out = s.c.x.Frontend.AppendTo(out)
 	}
+
 	out = append(out, "\r\n"...)
 	cookies := false
 	announced := false
@@ -56,11 +57,13 @@ func (r *relay) appendHead(out []byte) []byte {
 			out = appendField(out, f)
 		}
 	}
+
 	length := s.req.length
 	if length < 0 && s.clientEnd &&
 		(s.bodyReceived > 0 || s.req.method == "POST" || s.req.method == "PUT" || s.req.method == "PATCH") {
 		length = s.bodyReceived
 	}
+
 	// HTTP/1 has trailers only after chunks.
 	r.chunked = s.req.trailers != nil || (!s.clientEnd && (length < 0 || announced))
 	switch {
@@ -104,6 +107,7 @@ func (r *relay) appendBody(b *batch, out []byte) []byte {
 		s.body.advance(len(part))
 		s.creditClient(b, len(part), true)
 	}
+
 	s.upEnd = s.clientEnd && len(s.body.unsent()) == 0
 	if s.upEnd && r.chunked {
 		out = append(out, "0\r\n"...)
@@ -127,6 +131,7 @@ func (w *scratch) responseFields(call *http1.Call) (fields []hpack.HeaderField, 
 	if status := call.Status(); status != 200 {
 		fields[0].Value = strconv.Itoa(status)
 	}
+
 	for name, value := range call.Fields {
 		var f hpack.HeaderField
 		if len(fields) < len(w.last) {
@@ -137,6 +142,7 @@ func (w *scratch) responseFields(call *http1.Call) (fields []hpack.HeaderField, 
 			fields, size = append(fields, f), size+int(f.Size())
 		}
 	}
+
 	if size <= maxCachedHeaders {
 		// The spare capacity is for the plan's edits.
 		w.fields, w.last = slices.Grow(fields, 8), append(w.last[:0], fields...)

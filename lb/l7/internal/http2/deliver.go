@@ -14,13 +14,18 @@ import (
 
 // receive shows the plan the backend's final headers. It reports whether it has
 // responded with an error page. last means that the backend sends no body.
-func (s *stream) receive(b *batch, fields []hpack.HeaderField, length int64, last bool) (replaced bool) {
+func (s *stream) receive(
+	b *batch, fields []hpack.HeaderField, length int64, last bool,
+) (replaced bool) {
 	p := s.plan()
 	head := s.req.method == "HEAD"
 	if last && !head {
 		length = 0
 	}
-	response := exchange.Response{Endpoint: s.endpoint, Status: s.record.Status, Length: length, Head: head}
+
+	response := exchange.Response{
+		Endpoint: s.endpoint, Status: s.record.Status, Length: length, Head: head,
+	}
 	page, replaced := p.Receive(response, func(name string) (value []byte) {
 		for i := range fields {
 			if fields[i].Name == name {
@@ -33,9 +38,11 @@ func (s *stream) receive(b *batch, fields []hpack.HeaderField, length int64, las
 	if !replaced {
 		return false
 	}
+
 	if last {
 		s.releaseIfRequestSent(b)
 	}
+
 	s.resetUpstream(b, codeCancel)
 	s.downHead = slices.Clone(edit(fields, p.Response))
 	s.downEnd = true
@@ -53,6 +60,7 @@ func (s *stream) deliver(b *batch, data []byte) {
 		s.pumpDown(b, data)
 		return
 	}
+
 	s.route.uncredited += len(data)
 	s.pumpDown(b, s.plan().Compress(data, s.downEnd))
 	if s.downEnd {

@@ -32,6 +32,7 @@ func (e *encoder) write(f *hpack.HeaderField) {
 			return
 		}
 	}
+
 	start := len(e.out.buf)
 	e.hpack.WriteField(*f) //nolint:errcheck // It is a buffer.
 	switch written := e.out.buf[start:]; {

@@ -89,6 +89,7 @@ func (f *failure) fields(grpc bool, edits []exchange.Edit, body []byte) []hpack.
 			hpack.HeaderField{Name: "grpc-status", Value: strconv.Itoa(f.grpc)},
 			hpack.HeaderField{Name: "grpc-message", Value: f.message()})
 	}
+
 	if len(body) > 0 {
 		fields = append(fields, hpack.HeaderField{Name: "content-type", Value: "text/plain"})
 	}

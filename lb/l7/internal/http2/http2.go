@@ -44,6 +44,7 @@ func Serve(ctx context.Context, env *exchange.Env, x *exchange.Client) (idle boo
 	if parked {
 		c.unpark(x)
 	}
+
 	for {
 		err := c.run()
 		switch c.tryPark(err) {

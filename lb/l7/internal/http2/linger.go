@@ -53,7 +53,9 @@ func (c *client) stopLingering(id uint32) bool {
 // a PING, because curl 7.88 notices that it has closed the stream only on its next read.
 func (c *client) endLingering(b *batch, id uint32) {
 	if c.stopLingering(id) {
-		c.queueControlFrame(b, func(o []byte) []byte { return appendPing(o, false, make([]byte, 8)) })
+		c.queueControlFrame(b, func(o []byte) []byte {
+			return appendPing(o, false, make([]byte, 8))
+		})
 	}
 }
 

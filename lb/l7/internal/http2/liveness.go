@@ -44,16 +44,19 @@ func (u *upstream) checkLiveness(b *batch, now time.Time, next uint32, hasStream
 		p.silentSince = time.Time{}
 		p.probeSent = time.Time{}
 	}
+
 	// Streams that ended without a response count too.
 	if p.silentSince.IsZero() && (hasStreams || next != p.next) {
 		p.silentSince = now
 	}
+
 	p.next = next
 	if q, r := u.pool.e.Target().Quarantined, closed(u.pool.e.Removed()); q != p.quarantined || r != p.removed {
 		p.quarantined = q
 		p.removed = r
 		p.probeWanted = true
 	}
+
 	switch {
 	case p.silentSince.IsZero():
 	case !p.probeSent.IsZero():
@@ -71,7 +74,9 @@ func (u *upstream) checkLiveness(b *batch, now time.Time, next uint32, hasStream
 			p.probeSent = now
 			p.pingSent = now
 			p.nextAtPing = next
-			u.queueControlFrame(b, func(o []byte) []byte { return appendPing(o, false, []byte("are you?")) })
+			u.queueControlFrame(b, func(o []byte) []byte {
+				return appendPing(o, false, []byte("are you?"))
+			})
 		} else if p.probeWanted {
 			// An empty SETTINGS frame must be acknowledged too (RFC 9113, 6.5.3),
 			// and does not count against a gRPC server's PING limit. Relaying the

@@ -62,6 +62,7 @@ func (c *client) closeIfAllTruncated() bool {
 		}
 		last = max(last, id)
 	}
+
 	if !c.closing {
 		c.goAwayStage = 2
 		c.closing = true

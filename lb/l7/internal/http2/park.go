@@ -38,6 +38,7 @@ const (
 func (c *client) tryPark(err error) parkResult {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if !c.parking || !errors.Is(err, os.ErrDeadlineExceeded) {
 		return connEnded
 	}
@@ -45,6 +46,7 @@ func (c *client) tryPark(err error) parkResult {
 		c.parking = false
 		return keepReading // under the deadline set for closing
 	}
+
 	c.socket.SetReadDeadline(time.Time{})
 	if c.goAwayStage != 0 || c.flushing || len(c.out.buf) > 0 || len(c.streams) > 0 || c.r < c.w ||
 		c.blockID != 0 || c.io.Buffered() {
@@ -54,6 +56,7 @@ func (c *client) tryPark(err error) parkResult {
 		}
 		return keepReading
 	}
+
 	// Keep little more than the HPACK decoder's table.
 	c.releaseBlock()
 	c.fields = nil

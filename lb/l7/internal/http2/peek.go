@@ -32,9 +32,11 @@ func (a *awaited) ReadAhead(p *exchange.Plan, n int) []byte {
 		if done {
 			return body
 		}
+
 		if received != seen { // Empty frames are no progress.
 			seen, deadline = received, p.PeekDeadline(a.s.c.limits, int64(received))
 		}
+
 		select {
 		case <-a.arrived:
 		case <-time.After(time.Until(deadline)):
@@ -56,17 +58,21 @@ func (a *awaited) poll(n int) (body []byte, received int, done bool) {
 	defer b.flush()
 	s := a.s
 	c := a.s.c
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	received = len(s.body.buf)
 	if s.done {
 		return nil, received, false
 	} else if received >= n || s.clientEnd {
 		return bytes.Clone(s.body.buf), received, true
 	}
+
 	if a.arrived == nil {
 		a.arrived = make(chan struct{}, 1)
 	}
+
 	if !a.continued && exchange.ExpectsContinue(&a.request) {
 		a.continued = true
 		c.mu.Lock()
@@ -74,6 +80,7 @@ func (a *awaited) poll(n int) (body []byte, received int, done bool) {
 		c.mu.Unlock()
 		b.add(&c.conn)
 	}
+
 	// The window may be smaller than n, or partly spent on padding.
 	if short := n - received - (streamWindow(c.limits) - s.upOutstanding); short > 0 {
 		s.upOutstanding -= short

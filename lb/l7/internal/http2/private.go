@@ -34,6 +34,7 @@ func (s *stream) poolFor(e *balance.Endpoint) *pool {
 		}
 		return poolOf(e, pod, env, cfg)
 	}
+
 	for pin := s.c.pin.Load(); ; pin.End() {
 		p := exchange.PinnedConns[*pool](pin, e, pod.Tag(), func() exchange.PrivateConns {
 			return &pool{e: e, pod: pod, env: env, tls: cfg, private: true}

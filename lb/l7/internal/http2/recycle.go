@@ -25,10 +25,13 @@ func (c *client) newStream(fields []hpack.HeaderField) (*stream, *route) {
 		both.req.fields = append(both.some[:0], fields...)
 		return &both.stream, nil
 	}
+
 	s := c.takeSpare()
 	r := routes.Get().(*route)
 	s.mu.Lock()
-	s.streamState = streamState{c: c, req: request{fields: append(r.fields[:0], fields...), oneHost: true}}
+	s.streamState = streamState{
+		c: c, req: request{fields: append(r.fields[:0], fields...), oneHost: true},
+	}
 	return s, r
 }
 
@@ -49,11 +52,13 @@ func (r *relay) recycle() {
 	s := r.s
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	// A spare stream keeps its headers' strings alive, so those must be small.
 	if s.translated || !s.done || s.record.Retries > 0 || r.uploaded != nil || s.req.trailers != nil ||
 		s.req.headerSize > maxCachedHeaders {
 		return
 	}
+
 	c := s.c
 	c.mu.Lock()
 	defer c.mu.Unlock()

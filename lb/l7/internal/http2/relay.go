@@ -38,10 +38,12 @@ func (s *stream) startRelay(e *balance.Endpoint) {
 	if r == nil {
 		r = new(relay)
 	}
+
 	*r = relay{s: s, to: http1.Destination{Endpoint: e, TLS: s.plan().BackendTLS(), Fresh: s.fresh}}
 	if s.req.private {
 		r.to.Pin = s.c.pin.Load()
 	}
+
 	r.progress.L = &s.mu
 	s.relay = r
 	s.responseLength = -1
@@ -108,16 +110,19 @@ func (b *batch) flushTogether() {
 		b.flush()
 		return
 	}
+
 	c := b.conns[0]
 	c.mu.Lock()
 	joined := c.yielded
 	yield := len(c.streams) > 1
 	c.yielded = joined || yield
 	c.mu.Unlock()
+
 	if joined {
 		b.conns[0], b.conns = nil, b.conns[:0]
 		return
 	}
+
 	if yield {
 		runtime.Gosched()
 		c.mu.Lock()
@@ -135,6 +140,7 @@ func (r *relay) exchange(w *scratch, call *http1.Call) (unused bool) {
 	if !r.lock() {
 		return true
 	}
+
 	r.conn = call.Conn()
 	r.started = true
 	w.request = r.appendBody(b, r.appendHead(w.request[:0]))
@@ -143,6 +149,7 @@ func (r *relay) exchange(w *scratch, call *http1.Call) (unused bool) {
 		sent = r.uploader(call.Conn())
 	}
 	s.mu.Unlock()
+
 	b.flush()
 	err := call.Ask(w.request, s.req.method == http.MethodHead, sent)
 	for err == nil && call.Status() < http.StatusOK {
@@ -151,9 +158,11 @@ func (r *relay) exchange(w *scratch, call *http1.Call) (unused bool) {
 		}
 		err = call.Next()
 	}
+
 	if err == nil {
 		r.delayChallenge(call)
 	}
+
 	for first := true; err == nil; first = false {
 		if !r.forwardResponse(w, call, first) {
 			return false
@@ -165,6 +174,7 @@ func (r *relay) exchange(w *scratch, call *http1.Call) (unused bool) {
 		}
 		err = call.Read()
 	}
+
 	r.fail(b, call.Ending(err))
 	return false
 }
@@ -201,22 +211,26 @@ func (r *relay) forwardResponse(w *scratch, call *http1.Call, first bool) bool {
 	if done {
 		r.releaseConn(call)
 	}
+
 	if !r.lock() {
 		return false
 	}
 	defer s.mu.Unlock()
+
 	if first {
 		s.handleResponseHeaders(b, fields, size, done && len(part) == 0 && trailers == nil)
 		if s.relay != r {
 			return false
 		}
 	}
+
 	if done {
 		r.stop()
 		if s.downEnd { // A headers-only response is waiting for the client.
 			return false
 		}
 	}
+
 	s.responseReceived += int64(len(part))
 	s.downEnd = done
 	s.downTrailers = trailers

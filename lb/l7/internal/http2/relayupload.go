@@ -29,19 +29,23 @@ func (r *relay) upload(conn net.Conn) bool {
 		for s.relay == r && s.body.sent == len(s.body.buf) && !s.clientEnd {
 			r.progress.Wait()
 		}
+
 		if s.relay != r {
 			s.mu.Unlock()
 			return false
 		}
+
 		w := scratches.Get().(*scratch)
 		w.request = r.appendBody(&w.batch, w.request[:0])
 		end = s.upEnd
 		s.mu.Unlock()
+
 		w.batch.flush()
 		var err error
 		if len(w.request) > 0 {
 			_, err = conn.Write(w.request)
 		}
+
 		w.release()
 		if err != nil {
 			return false // The backend stopped reading; it may have responded.

@@ -44,6 +44,7 @@ func (r *request) parse() bool {
 	for i := range r.fields {
 		f := &r.fields[i]
 		if f.Name != "" && f.Name[0] == ':' {
+			// Pseudo-headers must precede all other fields.
 			if pseudo != i || !validValue(f.Value) {
 				return false
 			}
@@ -61,6 +62,8 @@ func (r *request) parse() bool {
 			default:
 				return false
 			}
+
+			// Each may appear only once.
 			if *to != "" {
 				return false
 			}
@@ -164,6 +167,7 @@ func (r *request) hash(q *balance.Query, port *balance.Port) {
 	if (header == "" && cookie == "") || q.Sticky {
 		return
 	}
+
 	if header != "" {
 		if v := q.Request.Field(header); v != nil {
 			q.Hash = balance.Hash(v)
@@ -171,6 +175,7 @@ func (r *request) hash(q *balance.Query, port *balance.Port) {
 		}
 		return
 	}
+
 	for i := range r.fields {
 		if f := &r.fields[i]; f.Name == "cookie" {
 			if v, ok := cookieValue(f.Value, cookie); ok {
@@ -207,11 +212,13 @@ func (r *request) rewrite(p *exchange.Plan) {
 	if len(p.Path) > 0 {
 		path = string(p.Path)
 	}
+
 	// Some servers reject a scheme that is not their connection's.
 	scheme := "http"
 	if p.TLS != nil {
 		scheme = "https"
 	}
+
 	pseudo := []hpack.HeaderField{
 		{Name: ":method", Value: r.method}, {Name: ":scheme", Value: scheme}, {Name: ":path", Value: path},
 		{Name: ":authority", Value: host},
@@ -219,10 +226,12 @@ func (r *request) rewrite(p *exchange.Plan) {
 	if host == "" {
 		pseudo = pseudo[:3]
 	}
+
 	n := 0
 	for n < len(r.fields) && r.fields[n].Name[0] == ':' {
 		n++
 	}
+
 	// A Host header could name another host than the one that was routed.
 	r.fields = slices.DeleteFunc(slices.Replace(r.fields, 0, n, pseudo...), func(f hpack.HeaderField) bool {
 		return f.Name == "host" || (f.Name[0] != ':' && p.Drops(f.Name))
@@ -235,7 +244,9 @@ func (r *request) rewrite(p *exchange.Plan) {
 // screenTrailers removes the request's trailers that the plan does not forward.
 func (r *request) screenTrailers(p *exchange.Plan) {
 	if p.ScreensTrailers() {
-		r.trailers = slices.DeleteFunc(r.trailers, func(f hpack.HeaderField) bool { return p.Drops(f.Name) })
+		r.trailers = slices.DeleteFunc(r.trailers, func(f hpack.HeaderField) bool {
+			return p.Drops(f.Name)
+		})
 		if len(r.trailers) == 0 {
 			r.trailers = nil
 		}

@@ -20,9 +20,11 @@ func (s *stream) handleResponseHeaders(b *batch, fields []hpack.HeaderField, siz
 		}
 		s.largeHeaders = true
 	}
+
 	if s.translated || (s.route != nil && s.route.timeouts.Idle > 0) {
 		s.timers.lastProgress = time.Now()
 	}
+
 	if s.downEnd {
 		s.protocolError(b)
 		return
@@ -31,9 +33,12 @@ func (s *stream) handleResponseHeaders(b *batch, fields []hpack.HeaderField, siz
 		s.handleResponseTrailers(b, last, fields)
 		return
 	}
+
 	status, length, grpc := parseResponse(fields)
 	switch {
 	case status == 0, status == 101, status < 200 && last:
+		// HTTP/2 has no 101, and an interim response cannot end a stream (RFC 9113, 8.1
+		// and 8.6).
 		s.protocolError(b)
 		return
 	case status < 200:
@@ -50,19 +55,23 @@ func (s *stream) handleResponseHeaders(b *batch, fields []hpack.HeaderField, siz
 	if j.Outcome != balance.Success || !last {
 		s.attempt.Responded(j.Outcome, !last)
 	}
+
 	if j.Retry != exchange.NoRetry && s.retryResponse(b, fields) {
 		return
 	}
 
+	// These responses may declare a length, but have no body.
 	declared := length
 	bodyless := s.req.method == "HEAD" || status == 204 || status == 304
 	if bodyless {
 		length = 0
 	}
+
 	if last && length > 0 {
 		s.protocolError(b)
 		return
 	}
+
 	s.responseLength = length
 	s.timers.tryDeadline = time.Time{}
 	s.record.Status = status
@@ -70,12 +79,15 @@ func (s *stream) handleResponseHeaders(b *batch, fields []hpack.HeaderField, siz
 	if !last {
 		s.record.GRPC = -1
 	}
+
+	// The client gets this response, so no retry needs the request body.
 	s.committed = true
 	s.body.replayable = false
 	s.body.discardSent()
 	if s.plan().Inspects() && s.receive(b, fields, declared, last) {
 		return
 	}
+
 	fields = edit(fields, s.plan().ResponseEdits())
 	if s.largeHeaders {
 		s.downHead = slices.Clone(fields)
@@ -86,12 +98,14 @@ func (s *stream) handleResponseHeaders(b *batch, fields []hpack.HeaderField, siz
 		s.pumpDown(b, nil)
 		return
 	}
+
 	s.c.mu.Lock()
 	s.c.sendHeaders(s.id, fields, last)
 	if last {
 		s.c.endResponse(s)
 	}
 	s.c.mu.Unlock()
+
 	b.add(&s.c.conn)
 	if last {
 		s.downEnd = true
@@ -113,6 +127,7 @@ func (s *stream) handleResponseTrailers(b *batch, last bool, fields []hpack.Head
 		s.protocolError(b)
 		return
 	}
+
 	s.noteTrailers(fields)
 	s.downEnd = true
 	if s.down.size == 0 && !s.largeHeaders && !s.plan().Compresses() {

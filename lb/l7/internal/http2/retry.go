@@ -19,8 +19,9 @@ func (s *stream) progress() exchange.Progress {
 	return exchange.Progress{
 		GRPC: -1, Sent: !s.unsent(), Uploading: uploading, Committed: s.committed,
 
-		Idempotent: s.req.idempotent(), Replayable: s.body.replayable, MayResend: s.attempts < options.Retries,
-		Pinned: s.req.private, HasDeadline: s.req.timeout > 0,
+		Idempotent: s.req.idempotent(), Replayable: s.body.replayable,
+		MayResend: s.attempts < options.Retries,
+		Pinned:    s.req.private, HasDeadline: s.req.timeout > 0,
 		RetryUnavailable: options.RetryUnavailable, Rule: s.plan().Retry(),
 	}
 }
@@ -60,6 +61,8 @@ func (s *stream) retryOrFail(b *batch, ending exchange.Ending, j exchange.Judgme
 
 	s.resetUpstream(b, codeCancel)
 	s.endAttempt(b, j.Outcome)
+
+	// The connection was at fault, so its backend may be picked again.
 	if j.Retry == exchange.RetryFresh {
 		s.fresh = true
 		s.query.Tried = s.query.Tried[:len(s.query.Tried)-1]
@@ -154,10 +157,12 @@ func (s *stream) retryResponse(b *batch, fields []hpack.HeaderField) bool {
 			pushback = append(pushback, f.Value)
 		}
 	}
+
 	delay, retry := exchange.Pushback(pushback, s.timers.deadline)
 	if !retry || !s.takeRetry() {
 		return false
 	}
+
 	s.resetUpstream(b, codeCancel)
 	s.endAttempt(b, s.outcome)
 	s.lastFailure = refused

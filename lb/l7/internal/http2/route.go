@@ -56,6 +56,7 @@ func (s *stream) beginRouted(b *batch, r *route) {
 		s.applyPlan(b, r)
 		return
 	}
+
 	// The connection's other streams go on meanwhile.
 	a := &awaited{request: s.req, s: s}
 	a.fields = slices.Clone(a.fields)
@@ -89,6 +90,7 @@ func (s *stream) applyPlan(b *batch, r *route) {
 	if p.Status != http.StatusRequestEntityTooLarge {
 		s.mirror(s.body.buf)
 	}
+
 	switch {
 	case p.Status != 0:
 		if p.Close {
@@ -122,7 +124,9 @@ func edit(fields []hpack.HeaderField, edits []exchange.Edit) []hpack.HeaderField
 	if len(edits) == 0 {
 		return fields
 	}
-	fields = slices.DeleteFunc(fields, func(f hpack.HeaderField) bool { return exchange.Removes(edits, f.Name) })
+	fields = slices.DeleteFunc(fields, func(f hpack.HeaderField) bool {
+		return exchange.Removes(edits, f.Name)
+	})
 	return appendEdits(fields, edits)
 }
 

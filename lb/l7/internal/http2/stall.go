@@ -20,6 +20,7 @@ func (s *stream) stalled(now time.Time) bool {
 	if (limit <= 0 && !s.plan().HasMinRate()) || s.req.grpc || s.awaited != nil {
 		return false
 	}
+
 	forBody := !s.committed && !s.clientEnd && s.body.sent == len(s.body.buf)
 	forWindow := s.committed && (s.down.size > 0 || s.downHead != nil || s.downEnd)
 	age := max(now.Sub(s.record.Began), 1)

@@ -95,7 +95,9 @@ func bytesOf(v string) []byte {
 func (s *stream) begin(b *batch, route *route, tooLarge bool) {
 	c := s.c
 	r := &s.record
-	*r = exchange.Record{Protocol: s.req.Protocol(), Client: c.x, Port: c.x.Port, GRPC: -1, Began: time.Now()}
+	*r = exchange.Record{
+		Protocol: s.req.Protocol(), Client: c.x, Port: c.x.Port, GRPC: -1, Began: time.Now(),
+	}
 	s.body.init()
 	s.outcome = balance.Neutral
 	var refusal *failure
@@ -115,6 +117,7 @@ func (s *stream) begin(b *batch, route *route, tooLarge bool) {
 	if refusal == nil && r.Port.Route().App == lb.AppHTTP1 {
 		refusal = s.beginTranslated()
 	}
+
 	c.env.Observer.Begin(r.Port, r.Protocol)
 	s.query = c.x.Query(&s.req)
 	s.prepare(r.Port.Route().Options.Timeout)
@@ -122,6 +125,7 @@ func (s *stream) begin(b *batch, route *route, tooLarge bool) {
 		s.fail(b, refusal)
 		return
 	}
+
 	if c.x.Server == nil {
 		s.req.addForwarded(c.address)
 	}
@@ -161,6 +165,7 @@ func (s *stream) dispatch(b *batch) {
 			s.fail(b, f)
 			return
 		}
+
 		s.endpoint = e
 		s.record.Endpoint = e
 		s.watchNode = !e.Target().Quarantined
@@ -186,6 +191,7 @@ func (s *stream) endAttempt(b *batch, o balance.Outcome) {
 		s.query.Tried = append(s.query.Tried, s.endpoint)
 		s.endpoint = nil
 	}
+
 	s.c.mu.Lock()
 	s.extra.release(s.c)
 	s.c.mu.Unlock()
@@ -233,6 +239,7 @@ func (s *stream) pumpUp(b *batch) {
 	if s.awaited != nil {
 		s.awaited.wake()
 	}
+
 	if s.relay != nil {
 		s.relay.progress.Broadcast()
 		return
@@ -240,6 +247,7 @@ func (s *stream) pumpUp(b *batch) {
 	if s.up == nil || s.upID == 0 || s.upEnd {
 		return
 	}
+
 	for s.sendUp(b) {
 	}
 	if s.upEnd && s.downEnd {
@@ -254,6 +262,7 @@ func (s *stream) sendUp(b *batch) (more bool) {
 	rest := s.body.unsent()
 	backlog := s.body.backlog != nil
 	ends := s.clientEnd && !backlog
+
 	u.mu.Lock()
 	n := u.sendData(s, s.upID, rest, &s.upWindow, ends && s.req.trailers == nil)
 	if ends && n == len(rest) {
@@ -265,6 +274,7 @@ func (s *stream) sendUp(b *batch) (more bool) {
 		}
 	}
 	u.mu.Unlock()
+
 	b.add(&u.conn)
 	if n > 0 {
 		u.acks.Sent()
@@ -284,6 +294,7 @@ func (s *stream) creditClient(b *batch, n int, forwarded bool) {
 		}
 		return
 	}
+
 	base := streamWindow(s.c.limits)
 	now := time.Duration(0)
 	if forwarded {
@@ -292,11 +303,13 @@ func (s *stream) creditClient(b *batch, n int, forwarded bool) {
 			s.upExtra.updated = now
 		}
 	}
+
 	// Bytes sent in an earlier attempt were already returned.
 	s.upOwed += min(n, s.upOutstanding-s.upOwed)
 	if !s.upExtra.updateDue(base, s.upOwed) {
 		return
 	}
+
 	owed := s.upOwed
 	s.upOutstanding -= owed
 	s.upOwed = 0
@@ -308,6 +321,7 @@ func (s *stream) creditClient(b *batch, n int, forwarded bool) {
 		}
 		owed += s.upExtra.resize(s.c, rtt, want, owed)
 	}
+
 	if owed > 0 {
 		s.c.queueControlFrame(b, func(o []byte) []byte { return appendWindow(o, s.id, owed) })
 	}
@@ -319,9 +333,11 @@ func (s *stream) pumpDown(b *batch, data []byte) {
 	if s.done || !s.committed {
 		return
 	}
+
 	c := s.c
 	sent := 0
 	last := s.downEnd && s.downTrailers == nil
+
 	c.mu.Lock()
 	alone := s.downHead != nil && last && s.down.size+len(data) == 0
 	switch {
@@ -337,6 +353,7 @@ func (s *stream) pumpDown(b *batch, data []byte) {
 		sent = c.sendData(s, s.id, data, &s.downWindow, last)
 		data = data[sent:]
 	}
+
 	s.down.add(data)
 	for s.down.size > 0 {
 		part := s.down.first()
@@ -347,6 +364,7 @@ func (s *stream) pumpDown(b *batch, data []byte) {
 			break
 		}
 	}
+
 	finished := s.down.size == 0 && s.downEnd
 	if finished && s.truncated && c.closeIfAllTruncated() {
 		c.removeOpenStream(s.id)
@@ -361,6 +379,7 @@ func (s *stream) pumpDown(b *batch, data []byte) {
 		}
 	}
 	c.mu.Unlock()
+
 	b.add(&c.conn)
 	s.record.Out += int64(sent)
 	if finished {
@@ -378,13 +397,16 @@ func (s *stream) creditBackend(b *batch, n int) {
 	if s.relay != nil {
 		s.relay.progress.Broadcast()
 	}
+
 	if s.downEnd || s.up == nil || s.upID == 0 {
 		return
 	}
+
 	s.downOwed += n
 	if !s.extra.updateDue(streamWindow(s.c.limits), s.downOwed) {
 		return
 	}
+
 	owed := s.downOwed
 	id := s.upID
 	s.downOutstanding -= owed
@@ -408,6 +430,7 @@ func (s *stream) finish(b *batch) {
 	if s.done {
 		return
 	}
+
 	s.done = true
 	c := s.c
 	c.mu.Lock()
@@ -418,15 +441,18 @@ func (s *stream) finish(b *batch) {
 		c.closing = true
 	}
 	c.mu.Unlock()
+
 	if leave {
 		b.add(&c.conn)
 	}
+
 	s.attempt.End(s.outcome)
 	r := &s.record
 	if s.awaited != nil {
 		s.awaited.cancel()
 		c.env.Observer.Begin(r.Port, r.Protocol)
 	}
+
 	r.Took = time.Since(r.Began)
 	s.noteWait()
 	r.Method, r.Path, r.Host, r.TraceParent = s.req.Method(), s.req.Path(), s.req.Host(), bytesOf(s.req.trace)
@@ -501,6 +527,7 @@ func (s *stream) respond(b *batch, f *failure, body []byte) {
 	if s.done {
 		return
 	}
+
 	s.resetUpstream(b, codeCancel)
 	c := s.c
 	s.record.Local = f.text
@@ -530,17 +557,20 @@ func (s *stream) respond(b *batch, f *failure, body []byte) {
 		s.record.Status = 200
 		s.record.GRPC = f.grpc
 	}
+
 	s.down.clear()
 	s.committed = true
 	s.downEnd = true
 	s.downTrailers = nil
 	last := s.req.grpc || s.req.method == "HEAD" || len(body) == 0
+
 	c.mu.Lock()
 	c.sendHeaders(s.id, fields, last)
 	if last {
 		c.endResponse(s)
 	}
 	c.mu.Unlock()
+
 	b.add(&c.conn)
 	if last {
 		s.completeResponse(b)

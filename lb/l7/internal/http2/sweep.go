@@ -66,22 +66,27 @@ func (w *sweeper) run() {
 		clear(upstreams)
 		clients = clients[:0]
 		upstreams = upstreams[:0]
+
 		w.mu.Lock()
 		if len(w.clients)+len(w.upstreams) == 0 {
 			w.running = false
 			w.mu.Unlock()
 			return
 		}
+
 		for c := range w.clients {
 			clients = append(clients, c)
 		}
+
 		for u := range w.upstreams {
 			upstreams = append(upstreams, u)
 		}
 		w.mu.Unlock()
+
 		for _, c := range clients {
 			c.sweep(&b, now)
 		}
+
 		enforceMemoryLimit(clients)
 		for _, u := range upstreams {
 			u.sweep(&b, now)
@@ -117,6 +122,7 @@ func (c *client) sweep(b *batch, now time.Time) {
 		c.closeNow()
 		return
 	}
+
 	dead := false
 	c.mu.Lock()
 	var list []*stream
@@ -126,10 +132,12 @@ func (c *client) sweep(b *batch, now time.Time) {
 			list = append(list, s)
 		}
 	}
+
 	c.resetLingering(now)
 	if len(c.out.buf) > 0 {
 		b.add(&c.conn)
 	}
+
 	idle := len(list) == 0 && c.limits.IdleTimeout > 0 && now.Sub(c.idleSince) > c.limits.IdleTimeout
 	// A gRPC channel has to lose its connection for wait-for-ready calls to wait.
 	backends := len(c.x.Port.Endpoints()) > 0
@@ -146,9 +154,11 @@ func (c *client) sweep(b *batch, now time.Time) {
 	}
 	c.parkIfIdle(now)
 	c.mu.Unlock()
+
 	if dead {
 		c.closeNow()
 	}
+
 	memory := 0
 	keepalive := c.keepalive.Swap(false)
 	for _, s := range list {
@@ -165,6 +175,7 @@ func (c *client) sweep(b *batch, now time.Time) {
 		}
 		s.mu.Unlock()
 	}
+
 	c.memory = memory + unread
 	c.adjustStreamLimit(b, len(list), memory)
 	c.shed(b, list, memory)
@@ -186,6 +197,7 @@ func (c *client) pingAcked(b *batch, data []byte) {
 	if binary.BigEndian.Uint64(data) != binary.BigEndian.Uint64(drainPing[:]) {
 		return
 	}
+
 	c.mu.Lock()
 	if c.goAwayStage == 1 {
 		c.goAwayStage = 2
@@ -281,14 +293,17 @@ func (u *upstream) sweep(b *batch, now time.Time) {
 	if len(u.out.buf) > 0 {
 		b.add(&u.conn)
 	}
+
 	retired := u.retired
 	next := u.nextID
 	hasStreams := len(u.streams) > 0
 	idle := len(u.streams) == 0 && u.limits.UpstreamIdle > 0 && now.Sub(u.idleSince) > u.limits.UpstreamIdle
 	u.mu.Unlock()
+
 	if u.limits.UpstreamSilence > 0 {
 		u.checkLiveness(b, now, next, hasStreams, retired)
 	}
+
 	unfit := (idle || u.acks.Stuck()) && !u.pool.private
 	if !retired && (unfit || u.pool.abandoned.Load() || closed(u.pool.e.Removed())) {
 		u.retire(b)

@@ -27,6 +27,7 @@ func (t *timers) beginAttempt(port *balance.Port, r *route) {
 			r.attemptDeadline = t.lastProgress.Add(r.timeouts.Attempt)
 		}
 	}
+
 	t.tryDeadline = time.Time{}
 	if try > 0 {
 		t.tryDeadline = time.Now().Add(try)

@@ -87,11 +87,13 @@ func (p *pool) dropIfUnused() {
 func (p *pool) acquire(b *batch, s *stream) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	for _, u := range p.conns {
 		if u.begin(b, s) {
 			return true
 		}
 	}
+
 	options := &p.e.Port().Route().Options
 	room := options.MaxConnections <= 0 || len(p.conns)+p.dialing < options.MaxConnections
 	// Requests that a new connection will take do not count as queued, or a
@@ -100,6 +102,7 @@ func (p *pool) acquire(b *batch, s *stream) bool {
 	if !room && len(p.pending) >= expected+options.MaxPending {
 		return false
 	}
+
 	s.waiting = p
 	p.pending = append(p.pending, s)
 	p.waiters.Add(1)
@@ -129,6 +132,7 @@ func (p *pool) serve(b *batch) {
 	p.pending = nil
 	p.waiters.Add(-int32(len(list)))
 	p.mu.Unlock()
+
 	for _, s := range list {
 		s.mu.Lock()
 		if s.waiting == p && !s.done {
@@ -164,12 +168,14 @@ func (p *pool) dial() {
 	if n := u.headerBytes; n > 0 {
 		settings = append(settings, settingHeaderList, uint32(n))
 	}
+
 	u.out.buf = appendSettings(u.out.buf, settings...)
 	u.recvWindow = backendWindow
 	u.out.buf = appendWindow(u.out.buf, 0, backendWindow-defaultWindow)
 	if limit := u.limits.UpstreamGreeting; limit > 0 {
 		_ = conn.SetReadDeadline(time.Now().Add(limit)) // It fails only if the read does.
 	}
+
 	var b batch
 	b.add(&u.conn)
 	b.flush()
@@ -193,6 +199,7 @@ func (p *pool) connectFailed(err error, dialing bool) {
 	p.pending = nil
 	p.waiters.Add(-int32(len(list)))
 	p.mu.Unlock()
+
 	var b batch
 	for _, s := range list {
 		s.mu.Lock()
@@ -216,6 +223,7 @@ func (u *upstream) begin(b *batch, s *stream) bool {
 		u.mu.Unlock()
 		return false
 	}
+
 	id := u.nextID
 	u.nextID += 2
 	u.lastID = id
@@ -230,6 +238,7 @@ func (u *upstream) begin(b *batch, s *stream) bool {
 	s.upEnd = last
 	u.sendHeaders(id, s.req.fields, last)
 	u.mu.Unlock()
+
 	u.acks.Sent()
 	b.add(&u.conn)
 	s.pumpUp(b)
@@ -285,9 +294,11 @@ func (u *upstream) settingsApplied(b *batch) {
 	streams := min(u.peerMaxStreams, maxStreams)
 	retired := u.retired
 	u.mu.Unlock()
+
 	if streams == 0 || retired {
 		return
 	}
+
 	p := u.pool
 	p.mu.Lock()
 	p.streams = streams
@@ -296,12 +307,14 @@ func (u *upstream) settingsApplied(b *batch) {
 		p.conns = append(p.conns, u)
 	}
 	p.mu.Unlock()
+
 	if !u.pooled {
 		u.pooled = true
 		p.handshaking.Add(-1)
 		_ = u.socket.SetReadDeadline(time.Time{}) // It fails only if the read does.
 		globalSweeper.addUpstream(u)
 	}
+
 	// Serve before reading the next frame, so that an immediate GOAWAY counts
 	// against the queued streams. Otherwise they would redial such a backend
 	// forever.
@@ -312,9 +325,11 @@ func (u *upstream) cleanUp() {
 	u.pool.remove(u)
 	var b batch
 	streams := u.markDead()
+
 	u.mu.Lock()
 	written := u.bytesWritten
 	u.mu.Unlock()
+
 	// Handle truncated streams last, so that the others no longer keep their
 	// clients' connections open.
 	var truncated []*stream
@@ -339,6 +354,7 @@ func (u *upstream) cleanUp() {
 		}
 		s.mu.Unlock()
 	}
+
 	if u.pool.waiters.Load() > 0 {
 		b.pools = append(b.pools, u.pool)
 	}
@@ -383,16 +399,20 @@ func (u *upstream) lock(id uint32) *stream {
 	return s
 }
 
-func (u *upstream) headers(b *batch, id uint32, last bool, fields []hpack.HeaderField, tooLarge bool) *connError {
+func (u *upstream) headers(
+	b *batch, id uint32, last bool, fields []hpack.HeaderField, tooLarge bool,
+) *connError {
 	if u.neverOpened(id) {
 		return &connError{codeProtocol, "HEADERS of an idle stream"}
 	}
+
 	u.noteMessage()
 	s := u.lock(id)
 	if s == nil {
 		return nil
 	}
 	defer s.mu.Unlock()
+
 	if tooLarge {
 		s.fail(b, responseTooLarge)
 	} else {
@@ -408,6 +428,7 @@ func (u *upstream) data(b *batch, id uint32, last bool, data []byte, padding int
 		return nil
 	}
 	defer s.mu.Unlock()
+
 	s.responseReceived += int64(len(data))
 	s.downOutstanding += len(data) + padding
 	if !s.committed || s.downEnd || s.downOutstanding > streamWindow(u.limits)+s.extra.size ||
@@ -416,9 +437,11 @@ func (u *upstream) data(b *batch, id uint32, last bool, data []byte, padding int
 		s.protocolError(b)
 		return nil
 	}
+
 	if s.req.grpc {
 		s.messages.track(data)
 	}
+
 	s.downEnd = last
 	if last {
 		s.releaseIfRequestSent(b)
@@ -438,6 +461,7 @@ func (u *upstream) reset(b *batch, id uint32, c code) *connError {
 		return nil
 	}
 	defer s.mu.Unlock()
+
 	if c == codeNone && s.downEnd {
 		// The response is complete, and the rest of the request is not needed
 		// (RFC 9113, 8.1).
@@ -445,11 +469,13 @@ func (u *upstream) reset(b *batch, id uint32, c code) *connError {
 		s.upEnd = true
 		return nil
 	}
+
 	s.releaseUpstream(b)
 	if c == codeRefused {
 		s.retryUnprocessed(b)
 		return nil
 	}
+
 	if s.timers.expired(time.Now()) {
 		// A gRPC server knows the deadline too, and cancels the stream when it
 		// passes. The client must see a timeout, whichever side notices first.
@@ -479,6 +505,7 @@ func (u *upstream) goAway(b *batch, last uint32, _ code) {
 		}
 	}
 	u.mu.Unlock()
+
 	for _, s := range list {
 		s.mu.Lock()
 		if s.up == u && s.upID > last && !s.done {

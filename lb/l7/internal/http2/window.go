@@ -75,8 +75,10 @@ func (w *extraWindow) resize(c *client, rtt time.Duration, size, owed int, start
 	if size <= 0 && w.size == 0 {
 		return 0
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	// A stream may take half of the remainder, so that shares converge.
 	others := c.extraWindow - w.size
 	all := int(extraTotal.Load()) - w.size
@@ -85,6 +87,7 @@ func (w *extraWindow) resize(c *client, rtt time.Duration, size, owed int, start
 		// Streams without any response data leave half for those that need it.
 		size = min(size, maxExtraPerClient/2-others)
 	}
+
 	size = max(size, w.size-owed, 0)
 	change := size - w.size
 	w.add(c, change)

@@ -55,6 +55,7 @@ func (c *workerPool) work(w *worker, r *relay) {
 func (c *workerPool) stopIdle() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	c.idle = slices.DeleteFunc(c.idle, func(w *worker) bool {
 		if w.round < c.rounds {
 			close(w.next)

@@ -26,7 +26,9 @@ type Handshake struct {
 
 // Terminate begins to terminate the session's TLS under a rule. offered is the
 // client's ALPN list. It fails if a key is unavailable.
-func (s *Session) Terminate(ctx context.Context, rule *policy.Inspection, offered []string) (h *Handshake, err error) {
+func (s *Session) Terminate(
+	ctx context.Context, rule *policy.Inspection, offered []string,
+) (h *Handshake, err error) {
 	s.keys.await(ctx, []*policy.L7{{Inspection: rule}})
 	s.stage = policy.Terminated
 	h = &Handshake{session: s, rule: rule, offered: offered}
@@ -35,15 +37,18 @@ func (s *Session) Terminate(ctx context.Context, rule *policy.Inspection, offere
 			return p != "h2" && p != "http/1.1" && p != "http/1.0"
 		})
 	}
+
 	if rule.Issue {
 		err = s.keys.current.Load().issuer.check(s.ServerName)
 	} else {
 		h.own, err = s.keys.secret(rule.Terminate)
 		if err == nil && len(rule.ServerNames) > 0 &&
 			!inspection.Covers(h.own.pair.Leaf, s.ServerName) {
-			err = fmt.Errorf("%w: the certificate of %s does not cover this name", ErrUnavailable, rule.Terminate)
+			err = fmt.Errorf("%w: the certificate of %s does not cover this name",
+				ErrUnavailable, rule.Terminate)
 		}
 	}
+
 	if err != nil || !rule.Encrypt {
 		return h, err
 	}
@@ -85,18 +90,21 @@ func (h *Handshake) Client(protocol string) (cfg *tls.Config, err error) {
 			}
 		}
 	}
+
 	// A resumed session would skip the checks of the rule that applies now.
 	cfg = &tls.Config{MinVersion: tls.VersionTLS12, SessionTicketsDisabled: true}
 	if protocol != "" {
 		s.protocols = []string{protocol}
 		cfg.NextProtos = s.protocols
 	}
+
 	var leaf *tls.Certificate
 	if h.own != nil {
 		leaf = h.own.pair
 	} else if leaf, err = s.keys.current.Load().issuer.certificate(s.ServerName); err != nil {
 		return nil, err
 	}
+
 	cfg.Certificates = []tls.Certificate{*leaf}
 	if h.rule.Terminate.TrustedCA != "" {
 		if h.own.pool == nil {
@@ -106,6 +114,7 @@ func (h *Handshake) Client(protocol string) (cfg *tls.Config, err error) {
 		cfg.ClientCAs = h.own.pool
 		s.clientCA = h.rule.Terminate
 	}
+
 	if h.Origin != nil {
 		s.first = originConfig(h.origin, h.Origin.ServerName, s.protocols)
 		s.origins = []origin{{h.rule.Originate, h.origin, s.first}}

@@ -52,7 +52,8 @@ func newIssuer(in *inspection.Issuer, limit *rate.Limiter) (*issuer, error) {
 		return nil, err
 	}
 	return &issuer{
-		ca: ca, caKey: caKey, chain: in.Chain, leafKey: leafKey, limit: limit, current: map[string]*tls.Certificate{},
+		ca: ca, caKey: caKey, chain: in.Chain, leafKey: leafKey, limit: limit,
+		current: map[string]*tls.Certificate{},
 	}, nil
 }
 
@@ -68,7 +69,8 @@ func (i *issuer) check(name string) error {
 	case time.Now().After(i.ca.NotAfter):
 		return fmt.Errorf("%w: the node's inspection CA has expired", ErrUnavailable)
 	case name == "":
-		return fmt.Errorf("%w: the client has sent no SNI, so no certificate can be issued", ErrUnavailable)
+		return fmt.Errorf("%w: the client has sent no SNI, so no certificate can be issued",
+			ErrUnavailable)
 	case !isHostname(name) || !inspection.Permits(i.ca, name):
 		return fmt.Errorf("%w: the node's inspection CA does not cover this name", ErrUnavailable)
 	}
@@ -84,12 +86,15 @@ func (i *issuer) certificate(name string) (leaf *tls.Certificate, err error) {
 	if err := i.check(name); err != nil {
 		return nil, err
 	}
+
 	i.mu.Lock()
 	defer i.mu.Unlock()
+
 	leaf = i.current[name]
 	if leaf != nil {
 		return leaf, nil
 	}
+
 	leaf = i.previous[name]
 	if leaf == nil {
 		if leaf, err = i.issue(name); err != nil {
@@ -108,9 +113,11 @@ func (i *issuer) issue(name string) (*tls.Certificate, error) {
 		return nil, ErrRateLimited
 	}
 	der, err := x509.CreateCertificate(rand.Reader, &x509.Certificate{
-		Subject: pkix.Name{Organization: []string{"Causeway TLS inspection"}}, DNSNames: []string{name},
+		Subject:   pkix.Name{Organization: []string{"Causeway TLS inspection"}},
+		DNSNames:  []string{name},
 		NotBefore: i.ca.NotBefore, NotAfter: i.ca.NotAfter, BasicConstraintsValid: true,
-		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
+		KeyUsage:    x509.KeyUsageDigitalSignature,
+		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
 	}, i.ca, i.leafKey.Public(), i.caKey)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrUnavailable, err)

@@ -50,7 +50,10 @@ type secret struct {
 
 // NewKeys returns an empty set of keys.
 func NewKeys(log *slog.Logger) *Keys {
-	k := &Keys{log: log, issueLimit: rate.NewLimiter(issueRate, issueBurst), logLimit: rate.NewLimiter(10, 100)}
+	k := &Keys{
+		log: log, issueLimit: rate.NewLimiter(issueRate, issueBurst),
+		logLimit: rate.NewLimiter(10, 100),
+	}
 	k.current.Store(&keySet{replaced: make(chan struct{})})
 	return k
 }
@@ -65,6 +68,7 @@ func (k *Keys) Apply(update *inspection.Keys) {
 			next.secrets[use] = s
 		}
 	}
+
 	for _, s := range update.Secrets {
 		if had := old.secrets[s.Use]; had != nil && reflect.DeepEqual(had.Secret, s) {
 			next.secrets[s.Use] = had
@@ -72,6 +76,7 @@ func (k *Keys) Apply(update *inspection.Keys) {
 			next.secrets[s.Use] = parseSecret(s)
 		}
 	}
+
 	switch in := update.Issuer; {
 	case in == nil && update.KeepIssuer, in != nil && old.issuer.is(in):
 		next.issuer = old.issuer
@@ -91,6 +96,7 @@ func parseSecret(in inspection.Secret) *secret {
 		s.pool = x509.NewCertPool()
 		s.pool.AppendCertsFromPEM([]byte(in.CA)) // An empty pool trusts nothing.
 	}
+
 	if in.Problem == "" && (in.Chain != "" || in.Use.Purpose == policy.ForTerminating) {
 		pair, err := tls.X509KeyPair([]byte(in.Chain), []byte(in.Key))
 		s.pair = &pair

@@ -80,7 +80,9 @@ func (s *Session) RouteRequests(http2 bool) *tls.Config {
 func (s *Session) Allows(netip.AddrPort, policy.Request) bool { return true }
 
 func (s *Session) traffic(r policy.Request) policy.Said {
-	return policy.Said{Request: r, ServerName: s.ServerName, Stage: s.stage, Rewrites: true, Keys: s.keyView()}
+	return policy.Said{
+		Request: r, ServerName: s.ServerName, Stage: s.stage, Rewrites: true, Keys: s.keyView(),
+	}
 }
 
 // keyView implements policy.Keys. A request is evaluated more than once, and has
@@ -135,6 +137,7 @@ func (s *Session) route(r exchange.Message, plan *exchange.Plan) {
 		plan.Status, plan.Reason = http.StatusForbidden, balance.ErrForbidden.Error()
 		return
 	}
+
 	var err error
 	plan.TLS, err = s.originFor(rewrite.Rule, r)
 	switch {
@@ -197,12 +200,15 @@ func (s *Session) originFor(rule *policy.Inspection, r policy.Request) (*tls.Con
 	if err != nil {
 		return nil, err
 	}
+
 	name := s.originName(r)
 	if name == "" {
 		return nil, errNoHost
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	i := slices.IndexFunc(s.origins, func(o origin) bool {
 		return o.use == rule.Originate && o.config.ServerName == name
 	})
@@ -213,6 +219,7 @@ func (s *Session) originFor(rule *policy.Inspection, r policy.Request) (*tls.Con
 		}
 		s.origins = append(s.origins, origin{use: rule.Originate})
 	}
+
 	if o := &s.origins[i]; o.config == nil || o.secret != from {
 		o.secret, o.config = from, originConfig(from, name, s.protocols)
 	}

@@ -56,9 +56,12 @@ type accessEntry struct {
 func (o *Observer) accessEntry(r *exchange.Record) accessEntry {
 	t := record(r)
 	e := accessEntry{
-		Time: r.Began.UTC(), Type: "access", Client: r.Client.Address.Addr(), Pod: r.Client.Pod.Endpoint,
-		Method: clip(t.Method), Host: clip(t.Host), Path: t.Path, Protocol: t.Protocol, Status: t.Status, GRPC: t.GRPC,
-		In: t.In, Out: t.Out, Duration: t.Took, Route: t.Route, Rule: t.Rule, Backend: t.Backend, Cluster: t.Cluster,
+		Time: r.Began.UTC(), Type: "access", Client: r.Client.Address.Addr(),
+		Pod:    r.Client.Pod.Endpoint,
+		Method: clip(t.Method), Host: clip(t.Host), Path: t.Path, Protocol: t.Protocol,
+		Status: t.Status, GRPC: t.GRPC,
+		In: t.In, Out: t.Out, Duration: t.Took, Route: t.Route, Rule: t.Rule,
+		Backend: t.Backend, Cluster: t.Cluster,
 		Retries: t.Retries, Reason: t.Local, TraceID: t.Trace,
 	}
 	if r.Client.Server == nil && (!o.cfg.Gateway || o.serviceOf(r).Name != "") {
@@ -67,6 +70,7 @@ func (o *Observer) accessEntry(r *exchange.Record) accessEntry {
 	if route, _ := routeOf(r); route != nil && route.parent.Kind != routing.KindService {
 		e.Gateway = t.Parent
 	}
+
 	if f, ok := r.Route.(*Forwarded); ok {
 		e.UserAgent = f.userAgent
 		e.Referrer = f.referrer
@@ -84,12 +88,14 @@ func (o *Observer) Annotate(m exchange.Request, plan *exchange.Plan) {
 	if o.cfg.Lines == nil {
 		return
 	}
+
 	f, ok := plan.Route.(*Forwarded)
 	if !ok {
 		f = new(Forwarded)
 		f.Route, _ = plan.Route.(*Route)
 		plan.Route = f
 	}
+
 	f.userAgent, f.referrer = clipBytes(m.Field("user-agent")), referrer(m.Field("referer"))
 	f.requestID = plan.RequestID
 	if f.requestID == "" {
@@ -131,7 +137,10 @@ type AccessLog struct {
 
 // NewAccessLog returns an empty log.
 func NewAccessLog() *AccessLog {
-	return &AccessLog{added: make(chan struct{}, 1), closed: make(chan struct{}), sending: make(chan struct{}, 1)}
+	return &AccessLog{
+		added: make(chan struct{}, 1), closed: make(chan struct{}),
+		sending: make(chan struct{}, 1),
+	}
 }
 
 func (o *Observer) addLine(r *exchange.Record) {
@@ -140,11 +149,13 @@ func (o *Observer) addLine(r *exchange.Record) {
 		l.dropped.Add(1)
 		return
 	}
+
 	line, _ := json.Marshal(o.accessEntry(r)) // Every value can be encoded.
 	l.mu.Lock()
 	l.lines = append(append(l.lines, line...), '\n')
 	l.full.Store(len(l.lines) >= accessLogBytes)
 	l.mu.Unlock()
+
 	select {
 	case l.added <- struct{}{}:
 	default:

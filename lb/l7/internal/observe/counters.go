@@ -102,6 +102,7 @@ func (p *portCounters) count(r *exchange.Record, failure outcome.Failure) {
 	if failure != "" {
 		p.failures.Add(1)
 	}
+
 	var c *clusterCounters
 	if r.Endpoint != nil {
 		b := backend(r.Endpoint)
@@ -113,6 +114,7 @@ func (p *portCounters) count(r *exchange.Record, failure outcome.Failure) {
 	} else {
 		c = p.cluster("")
 	}
+
 	c.ofProtocol(r.Protocol).count(r, failure)
 	if hasLatency(r) {
 		c.latency.add(r)
@@ -120,6 +122,7 @@ func (p *portCounters) count(r *exchange.Record, failure outcome.Failure) {
 	if r.Retries > 0 {
 		c.retries.Add(uint64(r.Retries))
 	}
+
 	c.in.Add(uint64(r.In))
 	c.out.Add(uint64(r.Out))
 	if r.Local != "" {
@@ -165,6 +168,7 @@ func (c *codes) count(r *exchange.Record, failure outcome.Failure) {
 		c.grpc[min(r.GRPC, grpcCodes)].Add(1)
 		return
 	}
+
 	status := r.Status
 	if failure == outcome.FailureTruncated {
 		status = 0
@@ -185,6 +189,7 @@ func (c *codes) each(do func(code string, n uint64)) {
 			do(codeName(status), n)
 		}
 	}
+
 	for code := range c.grpc {
 		n := c.grpc[code].Load()
 		switch {
@@ -263,9 +268,11 @@ func quantile(counts *[buckets]uint64, q float64) float64 {
 	for _, n := range counts {
 		all += n
 	}
+
 	if all == 0 {
 		return 0
 	}
+
 	rank := uint64(q * float64(all))
 	seen := uint64(0)
 	for b, n := range counts {

@@ -97,6 +97,7 @@ func (s *sums) addPort(p *portCounters) {
 	for _, e := range p.port.Endpoints() {
 		s.add(ejectionsDesc, float64(e.Health().Ejections), service, port, e.Target().Cluster)
 	}
+
 	p.clusters.Range(func(name, value any) bool {
 		s.addCluster(service, port, name.(string), value.(*clusterCounters))
 		return true
@@ -117,6 +118,7 @@ func (s *sums) addCluster(service, port, cluster string, c *clusterCounters) {
 			}
 		})
 	}
+
 	s.add(retriesDesc, float64(c.retries.Load()), service, port, cluster)
 	s.add(inDesc, float64(c.in.Load()), service, port, cluster)
 	s.add(outDesc, float64(c.out.Load()), service, port, cluster)
@@ -126,10 +128,12 @@ func (s *sums) addCluster(service, port, cluster string, c *clusterCounters) {
 		took = &latencySum{}
 		s.latency[key] = took
 	}
+
 	took.seconds += float64(c.latency.sum.Load()) / 1e9
 	for b := range c.latency.counts {
 		took.counts[b] += c.latency.counts[b].Load()
 	}
+
 	for i := range c.latency.exemplars {
 		if x := c.latency.exemplars[i].Load(); x != nil {
 			took.exemplars = append(took.exemplars, *x)
@@ -148,6 +152,7 @@ func (s *sums) send(to chan<- prometheus.Metric) {
 		}
 		to <- prometheus.MustNewConstMetric(k.desc, kind, v, strings.Split(k.labels, "\x00")...)
 	}
+
 	for labels, took := range s.latency {
 		shown := map[float64]uint64{}
 		all := uint64(0)
@@ -167,10 +172,12 @@ func withExemplars(m prometheus.Metric, exemplars []exemplar) prometheus.Metric 
 	for _, x := range exemplars {
 		if x.trace != "" {
 			all = append(all, prometheus.Exemplar{
-				Value: x.latency.Seconds(), Timestamp: x.at, Labels: prometheus.Labels{"trace_id": x.trace},
+				Value: x.latency.Seconds(), Timestamp: x.at,
+				Labels: prometheus.Labels{"trace_id": x.trace},
 			})
 		}
 	}
+
 	if len(all) == 0 {
 		return m
 	}

@@ -116,6 +116,7 @@ func (o *Observer) End(r *exchange.Record) {
 			r.TraceParent = started
 		}
 	}
+
 	if o.cfg.Gateway {
 		o.inFlight.Add(-1)
 	} else {
@@ -123,6 +124,7 @@ func (o *Observer) End(r *exchange.Record) {
 		port.inFlight(r.Protocol).Add(-1)
 		port.count(r, failure)
 	}
+
 	if route, _ := routeOf(r); route != nil {
 		route.count(r, failure)
 	} else if o.cfg.Gateway {

@@ -30,13 +30,17 @@ func (o *Observer) addRecord(r *exchange.Record) {
 	if pass, ok := c.Guard.(outcomes); ok {
 		denied, audited = pass.Outcome(r.Method, r.Path)
 	}
+
 	if (r.Protocol == exchange.TCP && r.Local == "" && !audited) || !o.cfg.Records.Admit() {
 		return
 	}
+
 	out := proxyrecord.Record{
-		Protocol: proxyrecord.Protocol(r.Protocol), Denied: r.Local == deniedByPolicy, Audited: audited,
-		End: r.Began.Add(r.Took), Took: r.Took, Client: c.Address, Frontend: c.Frontend, Service: o.serviceOf(r),
-		Method: r.Method, Host: proxyrecord.CleanHost(r.Host), Path: proxyrecord.CleanPath(r.Path),
+		Protocol: proxyrecord.Protocol(r.Protocol), Denied: r.Local == deniedByPolicy,
+		Audited: audited,
+		End:     r.Began.Add(r.Took), Took: r.Took, Client: c.Address, Frontend: c.Frontend,
+		Service: o.serviceOf(r),
+		Method:  r.Method, Host: proxyrecord.CleanHost(r.Host), Path: proxyrecord.CleanPath(r.Path),
 		Status: r.Status, GRPC: r.GRPC, Retries: r.Retries, In: r.In, Out: r.Out, Local: r.Local,
 	}
 	out.TLS = terminatesTLS(c)
@@ -46,6 +50,7 @@ func (o *Observer) addRecord(r *exchange.Record) {
 	} else if r.Endpoint != nil {
 		out.Backend = r.Endpoint.Address()
 	}
+
 	if route, client := routeOf(r); route != nil {
 		out.Parent = route.parent
 		out.Route = route.route
@@ -53,6 +58,7 @@ func (o *Observer) addRecord(r *exchange.Record) {
 			out.Client = netip.AddrPortFrom(client, 0)
 		}
 	}
+
 	out.Detail = detailOf(r)
 	if c.Original != nil {
 		setOriginal(&out, c.Original)
@@ -100,6 +106,7 @@ func setOriginal(out *proxyrecord.Record, s *policy.Flow) {
 		server = s.Pod
 		identity = s.PeerIdentity
 	}
+
 	out.Client = netip.AddrPortFrom(client, 0)
 	out.Backend = netip.AddrPortFrom(server,
 		s.Port)

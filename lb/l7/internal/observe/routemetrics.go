@@ -108,6 +108,7 @@ func (o *Observer) collectRoutes(to chan<- prometheus.Metric) {
 	if o.cfg.Lines != nil {
 		counter(d.logDrops, o.cfg.Lines.dropped.Load())
 	}
+
 	o.rejected.Range(func(reason, n any) bool {
 		counter(rejectedDesc, n.(*atomic.Uint64).Load(), reason.(string))
 		return true
@@ -119,11 +120,13 @@ func (o *Observer) collectRoutes(to chan<- prometheus.Metric) {
 		for _, result := range c.results {
 			counter(d.requests, result.count, parent, route, r.rule, result.cluster, result.code.String())
 		}
+
 		if len(c.results) > 0 {
 			// Also if it is 0, because increase() misses a series' first value.
 			to <- prometheus.MustNewConstMetric(d.failures, prometheus.CounterValue, float64(c.failures),
 				parent, route, r.rule)
 		}
+
 		counter(d.retries, c.retries, parent, route, r.rule)
 		counter(d.in, c.in, parent, route, r.rule)
 		counter(d.out, c.out, parent, route, r.rule)
@@ -135,6 +138,7 @@ func (o *Observer) collectRoutes(to chan<- prometheus.Metric) {
 				buckets[routeBounds[i].Seconds()] = all
 			}
 		}
+
 		if all > 0 {
 			to <- withExemplars(prometheus.MustNewConstHistogram(d.duration, all, c.total.Seconds(),
 				buckets, parent, route, r.rule), c.exemplars)

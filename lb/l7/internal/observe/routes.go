@@ -88,11 +88,14 @@ func (o *Observer) Route(parent, route routing.ID, rule string) *Route {
 	s.mu.RLock()
 	r := s.byRoute[route][key]
 	s.mu.RUnlock()
+
 	if r != nil {
 		return r
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if s.byRoute[route] == nil {
 		s.byRoute[route] = map[ruleKey]*Route{}
 	}
@@ -170,18 +173,22 @@ func (c *Route) count(r *exchange.Record, failure outcome.Failure) {
 	if r.Endpoint != nil {
 		one.cluster = r.Endpoint.Target().Cluster
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	c.counter(one).count++
 	if failure != "" || (r.Protocol == exchange.TCP && r.Local != "") {
 		c.failures++
 	}
+
 	if hasLatency(r) {
 		bucket, _ := slices.BinarySearch(routeBounds[:], r.Took)
 		c.latency[bucket]++
 		c.total += r.Took
 		c.keepExemplar(bucket, r)
 	}
+
 	c.retries += uint64(r.Retries)
 	c.in += uint64(r.In)
 	c.out += uint64(r.Out)

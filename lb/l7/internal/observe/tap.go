@@ -72,26 +72,31 @@ func sendToTaps(taps []*Tap, r *exchange.Record) {
 func record(r *exchange.Record) state.TapRecord {
 	key := r.Port.Key()
 	t := state.TapRecord{
-		Time: r.Began, Service: key.Service.String() + ":" + key.Port, Protocol: r.Protocol.String(),
-		Client: r.Client.Pod.Endpoint, Method: string(r.Method), Host: host(r.Host), Path: path(r.Path),
+		Time: r.Began, Service: key.Service.String() + ":" + key.Port,
+		Protocol: r.Protocol.String(),
+		Client:   r.Client.Pod.Endpoint, Method: string(r.Method), Host: host(r.Host),
+		Path:   path(r.Path),
 		Status: r.Status, Local: r.Local,
 		Retries: r.Retries, In: r.In, Out: r.Out, Took: float64(r.Took.Nanoseconds()) / 1e6,
 	}
 	if t.Client == "" {
 		t.Client = r.Client.Address.String()
 	}
+
 	if route, client := routeOf(r); route != nil {
 		t.Parent, t.Route, t.Rule = label(route.parent), label(route.route), route.rule
 		if client.IsValid() {
 			t.Client = client.String()
 		}
 	}
+
 	if r.GRPC >= 0 {
 		t.GRPC = new(r.GRPC)
 	}
 	if r.Endpoint != nil {
 		t.Backend, t.Cluster = r.Endpoint.Address().String(), r.Endpoint.Target().Cluster
 	}
+
 	trace, _ := traceID(r.TraceParent)
 	t.Trace = string(trace)
 	return t
@@ -107,6 +112,7 @@ func (o *Observer) log(r *exchange.Record) {
 		o.addLine(r)
 		return
 	}
+
 	t := record(r)
 	attrs := []any{
 		"service", t.Service, "protocol", t.Protocol, "client", t.Client, "method", t.Method, "host",
@@ -118,6 +124,7 @@ func (o *Observer) log(r *exchange.Record) {
 	if t.GRPC != nil {
 		attrs = append(attrs, "grpc", *t.GRPC)
 	}
+
 	attrs = append(attrs, "local", t.Local, "backend", t.Backend, "cluster", t.Cluster, "retries",
 		t.Retries, "bytesIn", t.In, "bytesOut", t.Out, "tookMs", t.Took, "trace", t.Trace)
 	o.cfg.Log.Info("request", attrs...)
@@ -129,11 +136,13 @@ func traceID(parent []byte) (trace []byte, sampled bool) {
 	if len(parent) < 55 || parent[2] != '-' || parent[35] != '-' || parent[52] != '-' {
 		return nil, false
 	}
+
 	for _, c := range parent[3:35] {
 		if (c < '0' || c > '9') && (c < 'a' || c > 'f') {
 			return nil, false
 		}
 	}
+
 	flags := parent[54]
 	odd := flags&1 == 1
 	if flags >= 'a' {

@@ -42,6 +42,7 @@ func newTracing(cfg Config) (*tracing, error) {
 	if strings.Contains(cfg.OTLP, "://") {
 		to = []otlptracegrpc.Option{otlptracegrpc.WithEndpointURL(cfg.OTLP)}
 	}
+
 	switch secure := strings.HasPrefix(cfg.OTLP, "https://"); {
 	case secure && cfg.OTLPCAFile != "":
 		to = append(to, otlptracegrpc.WithTLSCredentials(credentials.NewClientTLSFromCert(collectorCAs(cfg), "")))
@@ -90,12 +91,14 @@ func (t *tracing) span(r *exchange.Record, failure outcome.Failure) (started []b
 	if r.Protocol == exchange.TCP {
 		return nil
 	}
+
 	client := parent(r.TraceParent)
 	ctx := trace.ContextWithRemoteSpanContext(context.Background(), client)
 	name := string(r.Method)
 	if r.Protocol == exchange.GRPC {
 		name = strings.TrimPrefix(path(r.Path), "/")
 	}
+
 	_, span := t.tracer.Start(ctx, name, trace.WithTimestamp(r.Began), trace.WithSpanKind(trace.SpanKindServer))
 	if span.IsRecording() {
 		span.SetAttributes(attributes(r)...)
@@ -109,6 +112,7 @@ func (t *tracing) span(r *exchange.Record, failure outcome.Failure) (started []b
 			span.SetStatus(otelcodes.Error, r.Local)
 		}
 	}
+
 	span.End(trace.WithTimestamp(r.Began.Add(r.Took)))
 	if own := span.SpanContext(); own.IsSampled() && !client.IsValid() {
 		return fmt.Appendf(nil, "00-%s-%s-01", own.TraceID(), own.SpanID())
@@ -124,6 +128,7 @@ func attributes(r *exchange.Record) []attribute.KeyValue {
 	if terminatesTLS(r.Client) {
 		scheme = "https"
 	}
+
 	list := []attribute.KeyValue{
 		attribute.String("http.request.method", string(r.Method)), attribute.String("url.path", path(r.Path)),
 		attribute.String("url.scheme", scheme),
@@ -137,12 +142,14 @@ func attributes(r *exchange.Record) []attribute.KeyValue {
 	if port, err := strconv.Atoi(server.Port()); err == nil {
 		list = append(list, attribute.Int("server.port", port))
 	}
+
 	if pod := r.Client.Pod; pod.Endpoint != "" {
 		list = append(list, attribute.String("causeway.client.pod", pod.Endpoint))
 		if pod.Workload != "" {
 			list = append(list, attribute.String("causeway.client.workload", pod.Workload))
 		}
 	}
+
 	if r.Protocol == exchange.GRPC {
 		service, method, _ := strings.Cut(strings.TrimPrefix(path(r.Path), "/"), "/")
 		list = append(list, attribute.String("rpc.system", "grpc"), attribute.String("rpc.service", service),
@@ -170,6 +177,7 @@ func parent(header []byte) trace.SpanContext {
 	if id == nil {
 		return trace.SpanContext{}
 	}
+
 	var cfg trace.SpanContextConfig
 	if _, err := hex.Decode(cfg.TraceID[:], id); err != nil {
 		return trace.SpanContext{}
@@ -177,6 +185,7 @@ func parent(header []byte) trace.SpanContext {
 	if _, err := hex.Decode(cfg.SpanID[:], header[36:52]); err != nil {
 		return trace.SpanContext{}
 	}
+
 	cfg.Remote = true
 	if sampled {
 		cfg.TraceFlags = trace.FlagsSampled

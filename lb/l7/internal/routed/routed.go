@@ -19,7 +19,9 @@ import (
 // that is set. An idle TLS connection has nothing buffered.
 //
 // client.Conn is a *net.TCPConn, or a *transport.Conn whose handshake is complete.
-func Serve(ctx context.Context, env *exchange.Env, client *exchange.Client, http2 bool) (idle bool) {
+func Serve(
+	ctx context.Context, env *exchange.Env, client *exchange.Client, http2 bool,
+) (idle bool) {
 	if http2 {
 		return h2.Serve(ctx, env, client)
 	}

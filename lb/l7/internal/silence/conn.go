@@ -164,6 +164,7 @@ func (w *Watch) check(c *Conn, since, now time.Duration) (waits bool) {
 		c.recheck = 0
 		c.stuckAt.Store(0)
 	}
+
 	if now-since < ackWait || now < c.recheck {
 		return true
 	}
@@ -188,6 +189,7 @@ func (w *Watch) check(c *Conn, since, now time.Duration) (waits bool) {
 		c.stuckAt.Store(0)
 		return true
 	}
+
 	c.recheck = now + min(now-since, maxInterval)
 	c.stuckAt.Store(int64(since + stuckWait + 4*rtt))
 	w.suspect(c, now)

@@ -97,6 +97,7 @@ func (w *Watch) startRound(q *inquiry, needed *balance.Path, now time.Duration) 
 	if q.isPath() {
 		limit /= 2
 	}
+
 	if !w.makeRoom(len(paths), limit, now) {
 		return postponed
 	}
@@ -133,6 +134,7 @@ func (w *Watch) pathsToProbe(q *inquiry, needed *balance.Path) (paths []balance.
 	if q.verdict == nil && len(paths) == 0 {
 		return nil
 	}
+
 	if q.verdict != nil && !q.isPath() && needed != nil && inService(*needed) {
 		paths = append(paths, *needed)
 	}

@@ -41,6 +41,7 @@ func (w *Watch) makeRoom(count, limit int, now time.Duration) bool {
 			awaited++
 		}
 	}
+
 	if awaited > limit {
 		return false
 	}
@@ -65,6 +66,7 @@ func (w *Watch) sendProbe(path balance.Path, wait time.Duration) bool {
 			unix.Close(fd)
 		}
 	}
+
 	if err != nil {
 		w.log.Debug("failed to probe a backend", "backend", path.Endpoint.Address(), "error", err)
 		return false
@@ -133,6 +135,7 @@ func (w *Watch) readProbe(p probe, now time.Duration) (over bool) {
 		p.node.measured = time.Duration(info.Rtt) * time.Microsecond
 		p.node.measuredAt = now
 	}
+
 	w.addWitness(p.node, p.path)
 	if q := w.inquiries[p.path.Place()]; q != nil {
 		w.end(q, "answers again")

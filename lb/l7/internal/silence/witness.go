@@ -76,6 +76,7 @@ func (w *Watch) nodeOf(path balance.Path) *node {
 		c = &cluster{nodes: map[string]*node{}}
 		w.clusters[target.Cluster] = c
 	}
+
 	if n := c.nodes[target.Node]; n != nil {
 		return n
 	}
@@ -84,6 +85,7 @@ func (w *Watch) nodeOf(path balance.Path) *node {
 		maps.DeleteFunc(c.nodes, func(_ string, n *node) bool { return n.isUnused() })
 		c.pruneAt = 2*len(c.nodes) + pruneSlack
 	}
+
 	n := new(node)
 	if target.Node != "" && (target.Cluster != self.Cluster || target.Node != self.Node) {
 		n.cluster = c
@@ -108,7 +110,9 @@ func (w *Watch) addWitness(n *node, path balance.Path) {
 
 	n.witnesses = slices.DeleteFunc(n.witnesses, func(p balance.Path) bool { return !exists(p) })
 	if len(n.witnesses) > maxWitnesses {
-		oldest := max(0, slices.IndexFunc(n.witnesses, func(p balance.Path) bool { return p.Identity == path.Identity }))
+		oldest := max(0, slices.IndexFunc(n.witnesses, func(p balance.Path) bool {
+			return p.Identity == path.Identity
+		}))
 		n.witnesses = slices.Delete(n.witnesses, oldest, oldest+1)
 	}
 	n.witnesses = append(n.witnesses, path)
@@ -154,6 +158,7 @@ func (w *Watch) witnesses(q *inquiry) (paths []balance.Path) {
 	if q.isCluster() {
 		nodes = maps.Values(q.node.cluster.nodes) // in random order
 	}
+
 	for n := range nodes {
 		for _, p := range n.witnesses {
 			if p.Identity != cause.Identity {

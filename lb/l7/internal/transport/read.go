@@ -56,6 +56,7 @@ func (in *input) take(p []byte) (n int) {
 		in.header++
 		n++
 	}
+
 	if in.header == recordHeader {
 		body := copy(p[n:], in.rest[n:min(len(in.rest), n+in.left)])
 		n += body
@@ -64,6 +65,7 @@ func (in *input) take(p []byte) (n int) {
 			in.header = 0
 		}
 	}
+
 	in.rest = in.rest[n:]
 	if len(in.rest) == 0 {
 		if in.buffer != nil {
@@ -123,6 +125,7 @@ func (c *Conn) decrypt(fd uintptr, p []byte) (n int, err error) {
 		n = 1
 		in.peeked = false
 	}
+
 	for drained, empty := false, false; n < len(p) && in.err == nil; {
 		got := 0
 		if r := c.renegotiation; (r.running() && len(in.rest) > 0) || (r.requested(in) && !in.plaintext) {
@@ -141,6 +144,7 @@ func (c *Conn) decrypt(fd uintptr, p []byte) (n int, err error) {
 			drained, err = in.fill(fd)
 			empty = err == ErrAgain
 		}
+
 		if err == io.EOF && in.header > 0 {
 			err = io.ErrUnexpectedEOF
 		}
@@ -148,6 +152,7 @@ func (c *Conn) decrypt(fd uintptr, p []byte) (n int, err error) {
 			in.err = err
 		}
 	}
+
 	switch {
 	case n > 0 || len(p) == 0:
 		return n, nil

@@ -67,11 +67,13 @@ func (c *Conn) renegotiate(fd uintptr, p []byte) (int, error) {
 		})
 		c.writing.Unlock()
 	}
+
 	_, suspended := r.resume()
 	if !suspended {
 		c.endRenegotiation()
 		r.err = c.explainRenegotiation(r.err)
 	}
+
 	// A full socket is an error too: no write would follow to send the rest.
 	switch err := c.sendQueued(fd); {
 	case !suspended:

@@ -115,6 +115,7 @@ func (c *Conn) Close() error {
 		}
 		c.writing.Unlock()
 	}
+
 	err := c.tcp.Close()
 	if c.renegotiation != nil && c.established.Load() {
 		c.reading.Lock()

@@ -30,11 +30,14 @@ func (w *wire) Write(p []byte) (int, error) {
 	if !w.established.Load() {
 		return w.tcp.Write(p)
 	}
+
 	w.queuing.Lock()
 	defer w.queuing.Unlock()
+
 	if w.queued == nil {
 		w.queued = recordBuffers.Get().(*records)
 	}
+
 	if len(w.queued.bytes) > maxQueued {
 		return 0, errQueueFull
 	}
@@ -52,18 +55,22 @@ func (c *Conn) flush(fd uintptr) (progress bool, err error) {
 			c.queued = nil
 			c.queuing.Unlock()
 		}
+
 		r := c.sending
 		if r == nil {
 			return progress, nil
 		}
+
 		n, err := send(fd, r.bytes[r.sent:])
 		if err != nil {
 			return progress, err
 		}
+
 		r.sent += n
 		if r.sent < len(r.bytes) {
 			return true, ErrAgain
 		}
+
 		r.bytes = r.bytes[:0]
 		r.sent = 0
 		recordBuffers.Put(r)
@@ -78,11 +85,13 @@ func (c *Conn) encrypt(fd uintptr, p []byte) (n int, err error) {
 	if c.renegotiation.running() && len(p) > 0 {
 		return 0, errRenegotiating
 	}
+
 	if c.sending != nil {
 		if _, err := c.flush(fd); err != nil {
 			return 0, err
 		}
 	}
+
 	for n < len(p) {
 		batch := p[n:min(len(p), n+batchSize)]
 		if _, err := c.tls.Write(batch); err != nil {
@@ -130,10 +139,12 @@ func (c *Conn) CloseWrite() error {
 	if err := c.tls.CloseWrite(); err != nil {
 		return err
 	}
+
 	var err error
 	if failed := c.raw.Control(func(fd uintptr) { err = c.sendQueued(fd) }); failed != nil {
 		return failed
 	}
+
 	switch err {
 	case nil:
 		return c.tcp.CloseWrite()

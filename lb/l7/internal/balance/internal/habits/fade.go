@@ -30,7 +30,9 @@ func (s *store) fades(keys Keys, d *Departure) bool {
 
 	// The narrowest record of answers counts, even if a wider family vouches for it.
 	l := s.find(keys)
-	level := slices.IndexFunc(l[:], func(p *path) bool { return p != nil && p.habits[answering].score > 0 })
+	level := slices.IndexFunc(l[:], func(p *path) bool {
+		return p != nil && p.habits[answering].score > 0
+	})
 	if level < 0 {
 		return false
 	}
@@ -48,6 +50,7 @@ func (s *store) fades(keys Keys, d *Departure) bool {
 	if !d.ClusterAnswered {
 		limit *= totalDrought
 	}
+
 	if p.drought.calls < firm || d.Now.Sub(time.Unix(0, p.drought.since)) < limit {
 		return false
 	}

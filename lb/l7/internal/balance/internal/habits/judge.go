@@ -45,6 +45,7 @@ func (t *Table) Judge(keys Keys, d *Departure) (overdue, faded bool) {
 	if overdue && s.fades(keys, d) {
 		return false, true
 	}
+
 	if overdue && l[0] != nil {
 		s.doubt(keys, d.Now)
 	}

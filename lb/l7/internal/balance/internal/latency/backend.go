@@ -69,6 +69,7 @@ func (b *Backend) observe(now, took time.Duration, cluster *estimate, failed boo
 	if b.hold > 0 && began < b.judged {
 		return // One stall delays all open requests, and must count once.
 	}
+
 	b.judged = now
 	b.hold = min(maxHold, max(minHold, 4*b.hold, 4*took))
 	b.turns = min(maxTurns, max(minTurns, 4*b.turns))

@@ -138,6 +138,7 @@ func (c *Cluster) End(a Attempt, b *Backend, now time.Duration, r Result) {
 		c.unanswered = max(0, c.unanswered-1)
 		return // Otherwise the client has given up, and the latency is at least this.
 	}
+
 	c.unanswered = 0
 	failed := r >= Failed
 	known := b.Avoided()
@@ -145,12 +146,14 @@ func (c *Cluster) End(a Attempt, b *Backend, now time.Duration, r Result) {
 	if known && b.Avoided() && c.normal {
 		return // The fault is this backend's, and not the cluster's.
 	}
+
 	c.normal = !b.Avoided()
 	if now-c.updated >= probeInterval {
 		c.failures = c.failures / 4
 		c.rejections = c.rejections / 4
 		c.samples = min(c.samples, 1)
 	}
+
 	c.failures, c.rejections = blend(c.failures, failed), blend(c.rejections, r == Rejected)
 	previous := c.last
 	c.updated = now
@@ -178,6 +181,7 @@ func (c *Cluster) adjust(a Attempt, now, took, previous time.Duration, r Result)
 	if !c.Limited() {
 		seen = min(seen, previous) // One slow request is no reason to leave.
 	}
+
 	switch {
 	case r == Shed && c.failsMore(0.05), r == Failed && c.failsMore(0.4):
 		c.shrink(now, a, max(minShrink, 0.8-c.failures))

@@ -29,6 +29,7 @@ func (e *estimate) add(took time.Duration) {
 		e.typical = took
 		return
 	}
+
 	e.noise += ((took - e.last).Abs() - e.noise) / time.Duration(e.samples-1)
 	e.mean += (took - e.mean) / time.Duration(min(e.samples, settled))
 	e.last = took

@@ -122,7 +122,9 @@ type Candidate struct {
 
 // StartProbe returns a probe if the call goes to the cluster that elsewhere has returned.
 // elsewhere is as in [Tracker.Steer].
-func (c *Cluster) StartProbe(call Candidate, now time.Time, elsewhere func(avoid Set) *Cluster) *Probe {
+func (c *Cluster) StartProbe(
+	call Candidate, now time.Time, elsewhere func(avoid Set) *Cluster,
+) *Probe {
 	q := &c.inquiry
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -145,6 +147,7 @@ func (c *Cluster) StartProbe(call Candidate, now time.Time, elsewhere func(avoid
 	if tried && !c.isSuspicious() {
 		return nil
 	}
+
 	to := elsewhere(avoid)
 	if to == nil {
 		if !tried {
@@ -220,6 +223,7 @@ func (c *Cluster) probeDue() time.Time {
 	if !c.isSuspicious() {
 		due = due.Add(longSilence)
 	}
+
 	if due.Before(q.next) {
 		return q.next
 	}

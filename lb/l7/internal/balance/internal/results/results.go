@@ -131,6 +131,7 @@ func (t *Tracker) Record(c *Cluster, r Report, now time.Time) (excused bool) {
 	defer t.mu.Unlock()
 	t.expire(now)
 
+	// The result also tests this cluster for those that fail the same kind of request.
 	for _, other := range t.troubled {
 		if v := other.verdictOn(r.Kind); v != nil && other != c {
 			v.recordElsewhere(c, &r, now)
@@ -147,8 +148,11 @@ func (t *Tracker) Record(c *Cluster, r Report, now time.Time) (excused bool) {
 
 func (c *Cluster) record(r *Report, now time.Time) (excused bool) {
 	if v := c.verdictOn(r.Kind); v != nil {
-		if v.record(r, now) {
-			c.verdicts = slices.DeleteFunc(c.verdicts, func(other *verdict) bool { return other == v })
+		over := v.record(r, now)
+		if over {
+			c.verdicts = slices.DeleteFunc(c.verdicts, func(other *verdict) bool {
+				return other == v
+			})
 		}
 		return v.isExcused(now)
 	}
@@ -159,26 +163,42 @@ func (c *Cluster) record(r *Report, now time.Time) (excused bool) {
 		}
 	}
 
+	c.recordInEpisode(r, now)
+	return false
+}
+
+// recordInEpisode counts a result that no verdict covers. A failure opens an episode,
+// and enough of them turn it into a verdict.
+func (c *Cluster) recordInEpisode(r *Report, now time.Time) {
 	e := &c.episode
 	if !e.isOpen() {
 		if !r.Result.failed() {
-			return false
+			return
 		}
 		c.countAnswers(0)
 		e.start = now
 	}
 
-	switch over := e.add(r, now); {
-	case over:
+	recovered := e.add(r, now)
+	if recovered {
 		c.endEpisode()
-	case !r.Result.failed() || !e.exceedsThreshold(c.usual.value(), now):
-	case e.isOneBadPath():
-		c.endEpisode()
-	default:
-		c.addVerdict(newVerdict(e, now))
-		*e = episode{}
+		return
 	}
-	return false
+
+	// A cluster's usual errors must not move traffic.
+	if !r.Result.failed() || !e.exceedsThreshold(c.usual.value(), now) {
+		return
+	}
+
+	// The cluster serves the other paths, so the fault is not the cluster's.
+	if e.isOneBadPath() {
+		c.endEpisode()
+		return
+	}
+
+	// Unlike endEpisode, this keeps the outage out of the usual failure rate.
+	c.addVerdict(newVerdict(e, now))
+	*e = episode{}
 }
 
 // endEpisode counts failures that had no consequence as usual ones.
@@ -195,8 +215,12 @@ func (c *Cluster) countAnswers(failures int) {
 
 func (c *Cluster) addVerdict(v *verdict) {
 	if len(c.verdicts) == maxVerdicts {
-		oldest := slices.MinFunc(c.verdicts, func(a, b *verdict) int { return a.used.Compare(b.used) })
-		c.verdicts = slices.DeleteFunc(c.verdicts, func(other *verdict) bool { return other == oldest })
+		oldest := slices.MinFunc(c.verdicts, func(a, b *verdict) int {
+			return a.used.Compare(b.used)
+		})
+		c.verdicts = slices.DeleteFunc(c.verdicts, func(other *verdict) bool {
+			return other == oldest
+		})
 	}
 	c.verdicts = append(c.verdicts, v)
 }

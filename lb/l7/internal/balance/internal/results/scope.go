@@ -69,6 +69,7 @@ func (e *Evidence) failingKeys(b *breakdown) keys {
 			rest = rest.without(entry.count)
 		}
 	}
+
 	if rest.served >= 2 && !rest.mostlyFailed() {
 		return failing
 	}

@@ -13,7 +13,9 @@ type Request struct {
 
 // Steer reports whether a request goes to the cluster that elsewhere has returned,
 // instead of home. elsewhere chooses one outside a set, or returns nil.
-func (t *Tracker) Steer(r Request, home *Cluster, now time.Time, elsewhere func(avoid Set) *Cluster) (moved bool) {
+func (t *Tracker) Steer(
+	r Request, home *Cluster, now time.Time, elsewhere func(avoid Set) *Cluster,
+) (moved bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.expire(now)
@@ -48,11 +50,13 @@ func (t *Tracker) Steer(r Request, home *Cluster, now time.Time, elsewhere func(
 		t.countShare(home, &r)
 		return false
 	}
+
 	if v.state == Suspected && v.proven().Has(other) {
 		v.enter(Moved, now)
 		v.head = time.Duration(r.Chance * float64(quietTrialPause-minTrialPause))
 		clear(t.shares)
 	}
+
 	v.stuck = false
 	v.comparisonWith(other).window.admit(&r, now)
 	t.countShare(other, &r)
@@ -155,6 +159,7 @@ func (t *Tracker) countShare(c *Cluster, r *Request) {
 	if r.Retry {
 		return
 	}
+
 	if t.shares == nil {
 		t.shares = map[*Cluster]float64{}
 	}

@@ -30,7 +30,9 @@ func (t *Tracker) Summary(now time.Time) (findings []FailingCluster, shares map[
 			findings = append(findings, f)
 		}
 	}
-	slices.SortFunc(findings, func(a, b FailingCluster) int { return strings.Compare(a.Cluster, b.Cluster) })
+	slices.SortFunc(findings, func(a, b FailingCluster) int {
+		return strings.Compare(a.Cluster, b.Cluster)
+	})
 
 	if !slices.ContainsFunc(findings, func(f FailingCluster) bool { return f.State != Suspected }) {
 		return findings, nil
@@ -40,6 +42,7 @@ func (t *Tracker) Summary(now time.Time) (findings []FailingCluster, shares map[
 	for _, share := range t.shares {
 		sum += share
 	}
+
 	shares = map[string]float64{}
 	for c, share := range t.shares {
 		shares[c.Name] = share / sum
@@ -58,6 +61,7 @@ func (c *Cluster) finding(now time.Time) (f FailingCluster, found bool) {
 			first = v
 		}
 	}
+
 	if first == nil {
 		return FailingCluster{}, false
 	}
@@ -71,6 +75,7 @@ func (c *Cluster) finding(now time.Time) (f FailingCluster, found bool) {
 			f.Full = append(f.Full, other.cluster.Name)
 		}
 	}
+
 	slices.Sort(f.AlsoFailing)
 	slices.Sort(f.Full)
 	return f, true

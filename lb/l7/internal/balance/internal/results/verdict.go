@@ -82,7 +82,10 @@ type verdict struct {
 }
 
 func newVerdict(e *episode, now time.Time) *verdict {
-	v := &verdict{Scope: e.Scope(), lead: e.lead, home: e.Evidence, since: now, used: now, tried: now, pause: minTrialPause}
+	v := &verdict{
+		Scope: e.Scope(), lead: e.lead, home: e.Evidence, since: now, used: now, tried: now,
+		pause: minTrialPause,
+	}
 	v.late = e.late
 	v.impatient = len(v.callers) == 1 && 2*e.abandoned > e.total.failed
 	v.personal = v.impatient || (len(v.callers) == 1 && len(v.paths) == 1)

@@ -67,6 +67,7 @@ func (w *window) isFull(now time.Time) bool {
 	for len(w.sent) > 0 && now.Sub(w.sent[0]) > w.patience+w.patience/4 {
 		w.sent = w.sent[1:]
 	}
+
 	if float64(len(w.sent)) >= max(math.Round(w.size), 1) || now.Before(w.next) {
 		w.refused = now
 		return true
@@ -145,6 +146,7 @@ func (w *window) observe(took time.Duration, timedOut bool, now time.Time) {
 	if w.fastest == 0 || took < w.fastest {
 		w.fastest = took
 	}
+
 	w.served += (took - w.served) / 8
 	w.rate = w.rate*math.Exp(-float64(now.Sub(w.rated))/float64(rateTime)) + 1/rateTime.Seconds()
 	w.rated = now
