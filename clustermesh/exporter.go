@@ -251,7 +251,7 @@ func (e *Exporter) lead(
 	defer compare.Stop()
 	retry := time.NewTimer(time.Hour)
 	defer retry.Stop()
-	pause := minExportBackoff
+	pauses := wait.NewBackoff(minExportBackoff, maxExportBackoff)
 	lost := held.Lost
 	for {
 		if e.latestGossipTerm() > term {
@@ -265,10 +265,9 @@ func (e *Exporter) lead(
 		case errors.Is(err, errDeposed):
 			return err
 		case err != nil:
-			retry.Reset(pause)
-			pause = min(2*pause, maxExportBackoff)
+			retry.Reset(pauses.NextBackOff())
 		default:
-			pause = minExportBackoff
+			pauses.Reset()
 		}
 		e.report(x, err)
 		select {

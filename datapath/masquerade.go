@@ -8,6 +8,8 @@ import (
 	"slices"
 
 	"github.com/cilium/ebpf"
+
+	"causeway/internal/iprange"
 )
 
 // Masquerade makes the datapath masquerade pods' TCP connections to external
@@ -93,7 +95,7 @@ func masqueradeSources(addresses []netip.Prefix) map[netip.Prefix]netip.Addr {
 		if len(sources) == 0 {
 			sources[netip.PrefixFrom(netip.IPv4Unspecified(), 0)] = p.Addr()
 		}
-		covers := func(q netip.Prefix) bool { return q.Bits() <= p.Bits() && q.Contains(p.Addr()) }
+		covers := func(q netip.Prefix) bool { return iprange.Contains(q, p) }
 		if first := slices.IndexFunc(addresses, covers); first >= 0 {
 			sources[p.Masked()] = addresses[first].Addr()
 		}

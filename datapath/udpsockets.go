@@ -7,6 +7,8 @@ import (
 
 	"github.com/cilium/ebpf"
 	"golang.org/x/sys/unix"
+
+	"causeway/internal/wait"
 )
 
 // UDPSockets tracks the UDP sockets of local pods and processes that are
@@ -124,10 +126,7 @@ func (b *balancer) notifyUDP(protocol uint8) {
 	if protocol != unix.IPPROTO_UDP {
 		return
 	}
-	select {
-	case b.udpChanged <- struct{}{}:
-	default:
-	}
+	wait.Notify(b.udpChanged)
 }
 
 // Reconnect moves each socket to another backend, keeping its local port. If

@@ -7,6 +7,8 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+
+	"causeway/internal/iprange"
 )
 
 // ControlSettings is a sorted JSON list of [ControlSetting]. A published list that
@@ -139,7 +141,7 @@ func (b ControlBounds) within(outer ControlBounds) bool {
 
 	for name, cidrs := range outer.CIDRs {
 		own, limited := b.CIDRs[name]
-		if !limited || !every(own, func(cidr netip.Prefix) bool { return coversCIDR(cidrs, cidr) }) {
+		if !limited || !every(own, func(cidr netip.Prefix) bool { return iprange.AnyContains(cidrs, cidr) }) {
 			return false
 		}
 	}
@@ -150,14 +152,7 @@ func (b ControlBounds) within(outer ControlBounds) bool {
 // denies reports whether no client in a CIDR passes.
 func (b ControlBounds) denies(cidr netip.Prefix) bool {
 	allowed, limited := b.CIDRs[AllowedClients]
-	return coversCIDR(b.Deny, cidr) || (limited && !slices.ContainsFunc(allowed, cidr.Overlaps))
-}
-
-// coversCIDR reports whether one of cidrs contains all of inner.
-func coversCIDR(cidrs []netip.Prefix, inner netip.Prefix) bool {
-	return slices.ContainsFunc(cidrs, func(outer netip.Prefix) bool {
-		return outer.Bits() <= inner.Bits() && outer.Contains(inner.Addr())
-	})
+	return iprange.AnyContains(b.Deny, cidr) || (limited && !slices.ContainsFunc(allowed, cidr.Overlaps))
 }
 
 func every[T any](list []T, holds func(T) bool) bool {

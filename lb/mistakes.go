@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"causeway/internal/clusterlabels"
+	"causeway/internal/phrase"
 )
 
 // Mistake is an annotation that is valid, but probably does not do what its author meant.
@@ -261,8 +262,5 @@ func (c *mistakeCheck) checkEffects() {
 // shortList joins the first few names.
 func shortList(names []string) string {
 	const most = 8
-	if len(names) > most {
-		return fmt.Sprintf("%s and %d more", strings.Join(names[:most], ", "), len(names)-most)
-	}
-	return strings.Join(names, ", ")
+	return phrase.Some(names, most)
 }

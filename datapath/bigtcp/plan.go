@@ -11,6 +11,8 @@ package bigtcp
 import (
 	"fmt"
 	"strings"
+
+	"causeway/internal/phrase"
 )
 
 // Mode selects when BIG TCP is on.
@@ -94,9 +96,7 @@ func decide(cfg Config, p paths, encrypted string) State {
 		}
 	}
 	const shown = 3
-	if more := len(slower) - shown; more > 0 {
-		slower = append(slower[:shown], fmt.Sprintf("%d more interfaces are limited", more))
-	}
+	slower = phrase.Shorten(slower, shown, "%d more interfaces are limited")
 	s.Reason = strings.Join(slower, "; ")
 	if cfg.Mode == Auto && s.Reason != "" {
 		return State{Reason: s.Reason}

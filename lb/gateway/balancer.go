@@ -12,6 +12,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
+	"causeway/internal/iprange"
 	"causeway/internal/l4"
 	"causeway/lb/routing"
 )
@@ -116,12 +117,8 @@ func (b *balancerRequest) adoptSourceRanges(cfg *Config) error {
 
 // commonRanges returns the CIDRs that both lists contain.
 func commonRanges(first, second []netip.Prefix) (common []netip.Prefix) {
-	isWithin := func(p netip.Prefix, list []netip.Prefix) bool {
-		return slices.ContainsFunc(list, func(wide netip.Prefix) bool { return wide.Bits() <= p.Bits() && wide.Contains(p.Addr()) })
-	}
-
 	for _, p := range slices.Concat(first, second) {
-		if isWithin(p, first) && isWithin(p, second) && !slices.Contains(common, p) {
+		if iprange.AnyContains(first, p) && iprange.AnyContains(second, p) && !slices.Contains(common, p) {
 			common = append(common, p)
 		}
 	}

@@ -1,10 +1,6 @@
 package gateway
 
 import (
-	"crypto/ed25519"
-	"crypto/rand"
-	"crypto/x509"
-	"encoding/pem"
 	"fmt"
 	"net/url"
 	"slices"
@@ -53,14 +49,9 @@ func ingressService(namespace, name string) *corev1.Service {
 }
 
 func ingressSecret(t *testing.T, name string) *corev1.Secret {
-	public, private, _ := ed25519.GenerateKey(nil)
-	cert, err := x509.CreateCertificate(rand.Reader, &x509.Certificate{}, &x509.Certificate{}, public, private)
-	if err != nil {
-		t.Fatal(err)
-	}
-	key, _ := x509.MarshalPKCS8PrivateKey(private)
+	cert, key := selfSigned(t)
 	return &corev1.Secret{Namespace: "shop", Name: name, Data: map[string][]byte{
-		"tls.crt": pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert}), "tls.key": pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key}),
+		"tls.crt": []byte(cert), "tls.key": []byte(key),
 	}}
 }
 

@@ -2,13 +2,12 @@ package gateway
 
 import (
 	"cmp"
-	"crypto/x509"
-	"encoding/pem"
 	"fmt"
 
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 
+	"causeway/identity/pki"
 	"causeway/lb"
 	"causeway/lb/gateway/internal/ingress"
 	"causeway/lb/gateway/routepolicy"
@@ -48,12 +47,9 @@ func (r ingressResolver) LacksKey(secret routing.ID) bool {
 
 var secretCRLs = newView(func(s *corev1.Secret) caBundle {
 	text := secretValue(s, routepolicy.KeyCRL)
-	var lists []byte
-	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
-		if _, err := x509.ParseRevocationList(block.Bytes); err != nil {
-			return caBundle{invalid: "has a malformed revocation list in ca.crl"}
-		}
-		lists = append(lists, pem.EncodeToMemory(&pem.Block{Type: "X509 CRL", Bytes: block.Bytes})...)
+	lists, err := pki.NormalizeCRLs(text)
+	if err != nil {
+		return caBundle{invalid: "has a malformed revocation list in ca.crl"}
 	}
 	if lists == nil && len(text) > 0 {
 		return caBundle{invalid: "has no PEM revocation list in ca.crl"}

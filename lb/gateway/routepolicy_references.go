@@ -2,8 +2,6 @@ package gateway
 
 import (
 	"cmp"
-	"crypto/x509"
-	"encoding/pem"
 	"errors"
 	"fmt"
 	"net/url"
@@ -17,6 +15,7 @@ import (
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 	mcsv1beta1 "sigs.k8s.io/mcs-api/pkg/apis/v1beta1"
 
+	"causeway/identity/pki"
 	"causeway/internal/l4"
 	"causeway/lb"
 	"causeway/lb/gateway/routepolicy"
@@ -74,17 +73,15 @@ func (b *policyBuilder) crls(refs []routepolicy.CARef) (string, error) {
 	var lists []byte
 	for _, ref := range refs {
 		id := b.caReference(ref).ID
-		before := len(lists)
 		text, _ := b.entry(id, routepolicy.KeyCRL)
-		for block, rest := pem.Decode([]byte(text)); block != nil; block, rest = pem.Decode(rest) {
-			if _, err := x509.ParseRevocationList(block.Bytes); err != nil {
-				return "", b.unusable(fmt.Errorf("%s has a malformed CRL in %s", id, routepolicy.KeyCRL))
-			}
-			lists = append(lists, pem.EncodeToMemory(&pem.Block{Type: "X509 CRL", Bytes: block.Bytes})...)
+		found, err := pki.NormalizeCRLs([]byte(text))
+		if err != nil {
+			return "", b.unusable(fmt.Errorf("%s has a malformed CRL in %s", id, routepolicy.KeyCRL))
 		}
-		if text != "" && len(lists) == before {
+		if text != "" && found == nil {
 			return "", b.unusable(fmt.Errorf("%s has no PEM CRL in %s", id, routepolicy.KeyCRL))
 		}
+		lists = append(lists, found...)
 	}
 	return string(lists), nil
 }

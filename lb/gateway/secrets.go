@@ -2,8 +2,6 @@ package gateway
 
 import (
 	"crypto/tls"
-	"crypto/x509"
-	"encoding/pem"
 	"errors"
 	"fmt"
 	"slices"
@@ -11,6 +9,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"causeway/identity/pki"
 	"causeway/lb/routing"
 )
 
@@ -99,15 +98,9 @@ var (
 // parseCAs keeps only certificates, because the result goes into rows that
 // anyone may see, and a bundle may have a private key in it by mistake.
 func parseCAs(text []byte) caBundle {
-	var bundle []byte
-	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
-		if block.Type != "CERTIFICATE" {
-			continue
-		}
-		if _, err := x509.ParseCertificate(block.Bytes); err != nil {
-			return caBundle{invalid: "has a malformed certificate in " + caKey}
-		}
-		bundle = append(bundle, pem.EncodeToMemory(&pem.Block{Type: block.Type, Bytes: block.Bytes})...)
+	bundle, err := pki.OnlyCerts(text)
+	if err != nil {
+		return caBundle{invalid: "has a malformed certificate in " + caKey}
 	}
 	if bundle == nil {
 		return caBundle{invalid: "has no PEM certificate in " + caKey}

@@ -17,6 +17,7 @@ import (
 	"sync"
 	"time"
 
+	"causeway/internal/wait"
 	"causeway/lb"
 	"causeway/lb/l7/internal/balance"
 	"causeway/lb/l7/state"
@@ -55,23 +56,19 @@ func newFeed(table *balance.Table, policies func([]state.Update) error, log *slo
 // follow reads the agent's state until ctx ends. Without an agent, the table
 // keeps its last state.
 func (f *feed) follow(ctx context.Context, socket string) {
-	pause := minBackoff
+	pauses := wait.NewBackoff(minBackoff, maxBackoff)
 	for ctx.Err() == nil {
 		read, err := f.readAgent(ctx, socket)
 		if ctx.Err() != nil {
 			return
 		}
 		if read {
-			pause = minBackoff
+			pauses.Reset()
 		}
 		f.report(fmt.Sprintf(
 			"cannot read the agent's state from %s: %v; using the last known state; check that the agent is running",
 			socket, err))
-		select {
-		case <-ctx.Done():
-		case <-time.After(pause):
-		}
-		pause = min(2*pause, maxBackoff)
+		wait.Sleep(ctx, pauses.NextBackOff())
 	}
 }
 

@@ -2,14 +2,10 @@ package l7
 
 import (
 	"context"
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"encoding/json"
-	"encoding/pem"
 	"io"
 	"log"
 	"net"
@@ -21,6 +17,7 @@ import (
 	"testing"
 	"time"
 
+	"causeway/identity/pki"
 	"causeway/internal/l4"
 	"causeway/lb"
 	"causeway/lb/l7/exchange"
@@ -206,25 +203,19 @@ type keyPair struct {
 
 func newKeyPair(t *testing.T, name string, hosts ...string) keyPair {
 	t.Helper()
-	key, _ := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	template := &x509.Certificate{
 		Subject: pkix.Name{CommonName: name}, DNSNames: hosts,
 		URIs:      []*url.URL{{Scheme: "spiffe", Host: "shop", Path: "/" + name}},
 		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour),
 	}
-	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
+	signed, err := pki.SelfSigned(template)
 	if err != nil {
 		t.Fatal(err)
 	}
-	private, _ := x509.MarshalPKCS8PrivateKey(key)
-	chain := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})
-	secret := pem.EncodeToMemory(&pem.Block{
-		Type: "PRIVATE KEY", Bytes: private,
-	})
-	pair, _ := tls.X509KeyPair(chain, secret)
+	pair, _ := signed.TLS()
 	return keyPair{routing.Certificate{
-		ID: routing.ID{Kind: routing.KindSecret, Namespace: "infra", Name: name}, Chain: string(chain),
-		Key: string(secret),
+		ID: routing.ID{Kind: routing.KindSecret, Namespace: "infra", Name: name}, Chain: string(signed.Cert),
+		Key: string(signed.Key),
 	}, pair}
 }
 

@@ -3,7 +3,6 @@ package routing
 import (
 	"crypto/sha256"
 	"encoding/json"
-	"encoding/pem"
 	"fmt"
 	"net/netip"
 	"reflect"
@@ -11,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"causeway/identity/pki"
 	"causeway/lb"
 )
 
@@ -190,7 +190,7 @@ func (c *ClientCertificate) bounds() []lb.ControlBounds {
 	}
 
 	var cas []string
-	for block, rest := pem.Decode([]byte(c.CAs)); block != nil; block, rest = pem.Decode(rest) {
+	for block := range pki.Blocks([]byte(c.CAs)) {
 		cas = append(cas, string(block.Bytes))
 	}
 

@@ -5,12 +5,12 @@ package notices
 import (
 	"context"
 	"encoding/json"
-	"fmt"
 	"log/slog"
 	"slices"
 	"sync/atomic"
 	"time"
 
+	"causeway/internal/phrase"
 	"causeway/internal/wait"
 	"causeway/kvstore"
 )
@@ -34,9 +34,7 @@ func NewWriter() *Writer { return &Writer{changed: make(chan struct{}, 1)} }
 
 // Set replaces the messages, of which it keeps the first few. It never blocks.
 func (w *Writer) Set(messages []string) {
-	if more := len(messages) - maxMessages; more > 0 {
-		messages = append(messages[:maxMessages:maxMessages], fmt.Sprintf("%d more gateway objects are affected", more))
-	}
+	messages = phrase.Shorten(messages, maxMessages, "%d more gateway objects are affected")
 	if last := w.messages.Swap(&messages); last == nil || !slices.Equal(*last, messages) {
 		wait.Notify(w.changed)
 	}

@@ -17,6 +17,7 @@ import (
 	"sync"
 	"time"
 
+	"causeway/internal/wait"
 	"causeway/kvstore"
 )
 
@@ -54,7 +55,8 @@ func Lead(
 		cfg.Log = slog.New(slog.DiscardHandler)
 	}
 
-	for delay := firstRetry; ; delay = min(2*delay, lastRetry) {
+	pauses := wait.NewBackoff(firstRetry, lastRetry)
+	for {
 		err := AwaitVacancy(ctx, store, LeaderKey)
 		start := time.Now()
 		if err == nil {
@@ -67,15 +69,13 @@ func Lead(
 		case errors.Is(err, kvstore.ErrClosed):
 			return err
 		case err == nil, errors.Is(err, kvstore.ErrConflict), time.Since(start) > leaseTTL:
-			delay = firstRetry
+			pauses.Reset()
 		}
 		if err != nil && !errors.Is(err, kvstore.ErrConflict) {
 			cfg.Log.Warn("cannot publish the gateway configuration; retrying", "error", err)
 		}
 
-		select {
-		case <-time.After(delay):
-		case <-ctx.Done():
+		if !wait.Sleep(ctx, pauses.NextBackOff()) {
 			return nil
 		}
 	}

@@ -1,13 +1,9 @@
 package envoy_test
 
 import (
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
 	"crypto/x509/pkix"
-	"encoding/pem"
 	"fmt"
 	"net/http"
 	"strings"
@@ -17,6 +13,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"causeway/identity/pki"
 	"causeway/internal/dev/testenv"
 	"causeway/lb/gateway/envoyconfig"
 )
@@ -234,22 +231,21 @@ func TestExplicitHTTP2(t *testing.T) {
 
 // keyPair returns a Secret with a self-signed certificate, which is its own CA.
 func keyPair(t *testing.T, name string) (*corev1.Secret, tls.Certificate) {
-	key, _ := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	template := &x509.Certificate{
 		Subject: pkix.Name{CommonName: name}, DNSNames: []string{name + ".example"},
 		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour),
 	}
-	der, _ := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
-	private, _ := x509.MarshalPKCS8PrivateKey(key)
-	chain := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})
-	secret := pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: private})
-	pair, err := tls.X509KeyPair(chain, secret)
+	signed, err := pki.SelfSigned(template)
+	if err != nil {
+		t.Fatal(err)
+	}
+	pair, err := signed.TLS()
 	if err != nil {
 		t.Fatal(err)
 	}
 	return &corev1.Secret{
 		Namespace: "default", Name: name,
-		Data: map[string][]byte{"tls.crt": chain, "tls.key": secret, "ca.crt": chain},
+		Data: map[string][]byte{"tls.crt": signed.Cert, "tls.key": signed.Key, "ca.crt": signed.Cert},
 	}, pair
 }
 

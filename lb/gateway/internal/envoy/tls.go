@@ -2,11 +2,10 @@ package envoy
 
 import (
 	"cmp"
-	"crypto/x509"
-	"encoding/pem"
 	"slices"
 	"strings"
 
+	"causeway/identity/pki"
 	"causeway/lb"
 	"causeway/lb/routing"
 )
@@ -141,15 +140,9 @@ func (t *translation) exactName(n *node) string {
 // certificates returns the certificates in PEM text, or "" if one is malformed.
 // Anything else is dropped: anyone may see a row.
 func certificates(text string) string {
-	var bundle []byte
-	for block, rest := pem.Decode([]byte(text)); block != nil; block, rest = pem.Decode(rest) {
-		if block.Type != "CERTIFICATE" {
-			continue
-		}
-		if _, err := x509.ParseCertificate(block.Bytes); err != nil {
-			return ""
-		}
-		bundle = append(bundle, pem.EncodeToMemory(&pem.Block{Type: block.Type, Bytes: block.Bytes})...)
+	bundle, err := pki.OnlyCerts([]byte(text))
+	if err != nil {
+		return ""
 	}
 	return string(bundle)
 }

@@ -6,7 +6,6 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/base64"
-	"encoding/pem"
 	"hash/maphash"
 	"net/http"
 	"net/url"
@@ -15,6 +14,7 @@ import (
 	"sync"
 	"time"
 
+	"causeway/identity/pki"
 	"causeway/lb/l7/exchange"
 	"causeway/lb/routing"
 	"causeway/lb/routing/match"
@@ -82,7 +82,7 @@ func (t *listenerTLS) askingFor(plain *tls.Config, cas string) *tls.Config {
 func namesOf(cas string) *x509.CertPool {
 	pool := x509.NewCertPool()
 	size := 0
-	for block, rest := pem.Decode([]byte(cas)); block != nil; block, rest = pem.Decode(rest) {
+	for block := range pki.Blocks([]byte(cas)) {
 		if c, err := x509.ParseCertificate(block.Bytes); err == nil {
 			pool.AddCert(c)
 			size += 2 + len(c.RawSubject)
@@ -217,7 +217,7 @@ func certificateHeaders(
 			state = "FAILED:unable to verify the first certificate"
 		}
 		if c.Forward {
-			text := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: leaf.Raw})
+			text := pki.EncodeCert(leaf)
 			value = strings.ReplaceAll(url.QueryEscape(string(text)), "+", "%20")
 		}
 	}

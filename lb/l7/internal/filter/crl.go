@@ -6,10 +6,11 @@ import (
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"encoding/asn1"
-	"encoding/pem"
 	"errors"
 	"fmt"
 	"time"
+
+	"causeway/identity/pki"
 )
 
 // revocationList is a parsed CRL, whose signature is yet to be checked.
@@ -22,7 +23,7 @@ type revocationList struct {
 }
 
 func parseCRLs(text string) (all []revocationList, err error) {
-	for block, rest := pem.Decode([]byte(text)); block != nil; block, rest = pem.Decode(rest) {
+	for block := range pki.Blocks([]byte(text)) {
 		if block.Type != "X509 CRL" {
 			continue
 		}

@@ -8,6 +8,7 @@ import (
 
 	"golang.org/x/net/http2/hpack"
 
+	"causeway/internal/wait"
 	"causeway/lb/l7/exchange"
 )
 
@@ -92,10 +93,7 @@ func (a *awaited) poll(n int) (body []byte, received int, done bool) {
 
 // wake tells ReadAhead that more of the body has arrived. The stream's lock is held.
 func (a *awaited) wake() {
-	select {
-	case a.arrived <- struct{}{}:
-	default:
-	}
+	wait.Notify(a.arrived)
 }
 
 // bodyLimit returns how much of the request's body is kept in one piece.

@@ -156,10 +156,7 @@ func (o *Observer) addLine(r *exchange.Record) {
 	l.full.Store(len(l.lines) >= accessLogBytes)
 	l.mu.Unlock()
 
-	select {
-	case l.added <- struct{}{}:
-	default:
-	}
+	wait.Notify(l.added)
 }
 
 // take empties the log. The last line reports any that were dropped.

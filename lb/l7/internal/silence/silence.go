@@ -21,6 +21,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"causeway/internal/wait"
 	"causeway/lb/l7/internal/balance"
 )
 
@@ -129,9 +130,6 @@ func (w *Watch) add(c *Conn) {
 	w.added = append(w.added, c)
 	if w.asleep {
 		w.asleep = false
-		select {
-		case w.wake <- struct{}{}:
-		default:
-		}
+		wait.Notify(w.wake)
 	}
 }
