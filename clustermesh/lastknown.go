@@ -30,9 +30,9 @@ const (
 
 const (
 	// Restoring costs as much as applying a listing, so it is a last resort. A
-	// follower waits listPatience for the listing, plus a second per listRate bytes
+	// follower waits listTimeout for the listing, plus a second per listRate bytes
 	// of journal. While etcd reports errors, it waits a fraction of that.
-	listPatience    = 5 * time.Second
+	listTimeout     = 5 * time.Second
 	listRate        = 1 << 20
 	failingFraction = 20
 	// restorePoll is how often etcd's status is checked meanwhile.
@@ -58,7 +58,7 @@ func (f *Follower) save(key string, value []byte) {
 
 // restoreDue reports whether to stop waiting for the first listing.
 func (f *Follower) restoreDue(waited time.Duration) bool {
-	patience := listPatience + time.Duration(f.Journal.Size()/listRate)*time.Second
+	patience := listTimeout + time.Duration(f.Journal.Size()/listRate)*time.Second
 	return waited >= patience || (waited >= patience/failingFraction && f.Store.Status().LastError != "")
 }
 
@@ -74,6 +74,7 @@ func (f *Follower) restore(now time.Time) {
 		f.journalUnusable.Store(true)
 		return
 	}
+
 	w := f.newBatchWriter()
 	defer w.abort()
 	f.revision = max(revision, -revision)
@@ -90,6 +91,7 @@ func (f *Follower) restore(now time.Time) {
 			f.put(txn, c.Key, c.Value)
 		}
 	}
+
 	f.retryWaiting(w.txn)
 	f.restoring = false
 	f.commit(w.txn)
@@ -111,16 +113,19 @@ func (f *Follower) firstListing(batch kvstore.Batch, now time.Time) kvstore.Batc
 	if saved := f.Journal.Revision(); !f.restored && (saved < 0 || batch.Revision < saved) {
 		f.restore(now)
 	}
+
 	if !f.restored {
 		f.Journal.Reset()
 		return batch
 	}
+
 	listed := make(keySet, len(batch.Events))
 	for _, ev := range batch.Events {
 		if ev.Key != identity.ClusterKey || f.describesCluster(ev.Value) {
 			listed.add(ev.Key)
 		}
 	}
+
 	for key := range f.restoredKeys.all() {
 		if !listed.has(key) {
 			batch.Events = append(batch.Events, kvstore.Event{Kind: kvstore.EventDelete, Key: key})

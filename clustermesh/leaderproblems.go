@@ -27,6 +27,7 @@ func (e *Exporter) SetLeaderProblems(all problem.List) {
 		}
 		problems = append(problems, p)
 	}
+
 	if more := len(all) - len(problems); more > 0 {
 		problems = append(problems,
 			problem.New(problem.Import, "and %d more", more).Fix("see the agent's log on node %s", e.Node))

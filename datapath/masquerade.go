@@ -8,6 +8,8 @@ import (
 	"slices"
 
 	"github.com/cilium/ebpf"
+
+	"causeway/internal/iprange"
 )
 
 // Masquerade makes the datapath masquerade pods' TCP connections to external
@@ -32,6 +34,7 @@ func (d *Datapath) configureMasquerade(cfg Config, maps *bpfMaps, variables map[
 	if cfg.Masquerade == nil || cfg.Chained {
 		return nil
 	}
+
 	d.masqueradeIPs = maps.MasqueradeIps
 	variables["masquerading"] = uint8(1)
 	variables["masquerade_pod_mtu"] = uint16(cfg.PodMTU)
@@ -39,6 +42,7 @@ func (d *Datapath) configureMasquerade(cfg Config, maps *bpfMaps, variables map[
 	for _, p := range slices.Concat(metadataServices, cfg.Masquerade.Exclude) {
 		excluded[toPrefixKey(p)] = 1
 	}
+
 	if err := replaceEntries(maps.Unmasqueraded, excluded); err != nil {
 		return fmt.Errorf("write the destinations that are not masqueraded: %w", err)
 	}
@@ -51,6 +55,7 @@ func (d *Datapath) masqueradeOn(links []nodeLink, served []int) error {
 	if d.masqueradeIPs == nil {
 		return nil
 	}
+
 	entries := map[bpfNextHopKey]bpfIpAddr{}
 	for _, l := range links {
 		a := l.Attrs()
@@ -62,10 +67,12 @@ func (d *Datapath) masqueradeOn(links []nodeLink, served []int) error {
 			entries[bpfNextHopKey{PrefixLen: key.PrefixLen, Link: uint32(a.Index), Address: key.Address}] = toIP(source)
 		}
 	}
+
 	var reason *string
 	if len(entries) == 0 {
 		reason = new("no Ethernet interface outside VRFs has an IPv4 address, or exactly one global IPv6 address")
 	}
+
 	d.masqueradeOff.Store(reason)
 	if err := replaceEntries(d.masqueradeIPs, entries); err != nil {
 		return fmt.Errorf("write the source addresses for masquerading: %w", err)
@@ -88,11 +95,12 @@ func masqueradeSources(addresses []netip.Prefix) map[netip.Prefix]netip.Addr {
 		if len(sources) == 0 {
 			sources[netip.PrefixFrom(netip.IPv4Unspecified(), 0)] = p.Addr()
 		}
-		covers := func(q netip.Prefix) bool { return q.Bits() <= p.Bits() && q.Contains(p.Addr()) }
+		covers := func(q netip.Prefix) bool { return iprange.Contains(q, p) }
 		if first := slices.IndexFunc(addresses, covers); first >= 0 {
 			sources[p.Masked()] = addresses[first].Addr()
 		}
 	}
+
 	if len(v6) == 1 {
 		sources[netip.PrefixFrom(netip.IPv6Unspecified(), 0)] = v6[0]
 	}
@@ -109,6 +117,7 @@ func replaceEntries[K, V comparable](m *ebpf.Map, want map[K]V) (err error) {
 			err = t.write(key, value)
 		}
 	}
+
 	for key := range have {
 		if _, ok := want[key]; err == nil && !ok {
 			err = t.del(key)

@@ -7,6 +7,8 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+
+	"causeway/internal/iprange"
 )
 
 // ControlSettings is a sorted JSON list of [ControlSetting]. A published list that
@@ -84,7 +86,8 @@ func (s ControlSettings) within(limit int) ControlSettings {
 // check accepts any content, because no settings are as strict as invalid ones.
 func (s ControlSettings) check() error {
 	if len(s) > maxControlSettings {
-		return fmt.Errorf("the settings of access controls have %d bytes, at most %d are allowed", len(s), maxControlSettings)
+		return fmt.Errorf("the settings of access controls have %d bytes, at most %d are allowed",
+			len(s), maxControlSettings)
 	}
 	return nil
 }
@@ -116,7 +119,9 @@ func (s ControlSetting) metBy(own ControlSetting) bool {
 		return false
 	}
 
-	return every(own.AnyOf, func(way ControlBounds) bool { return slices.ContainsFunc(s.AnyOf, way.within) })
+	return every(own.AnyOf, func(way ControlBounds) bool {
+		return slices.ContainsFunc(s.AnyOf, way.within)
+	})
 }
 
 // within reports whether b is at least as strict as outer.
@@ -136,7 +141,7 @@ func (b ControlBounds) within(outer ControlBounds) bool {
 
 	for name, cidrs := range outer.CIDRs {
 		own, limited := b.CIDRs[name]
-		if !limited || !every(own, func(cidr netip.Prefix) bool { return coversCIDR(cidrs, cidr) }) {
+		if !limited || !every(own, func(cidr netip.Prefix) bool { return iprange.AnyContains(cidrs, cidr) }) {
 			return false
 		}
 	}
@@ -147,14 +152,7 @@ func (b ControlBounds) within(outer ControlBounds) bool {
 // denies reports whether no client in a CIDR passes.
 func (b ControlBounds) denies(cidr netip.Prefix) bool {
 	allowed, limited := b.CIDRs[AllowedClients]
-	return coversCIDR(b.Deny, cidr) || (limited && !slices.ContainsFunc(allowed, cidr.Overlaps))
-}
-
-// coversCIDR reports whether one of cidrs contains all of inner.
-func coversCIDR(cidrs []netip.Prefix, inner netip.Prefix) bool {
-	return slices.ContainsFunc(cidrs, func(outer netip.Prefix) bool {
-		return outer.Bits() <= inner.Bits() && outer.Contains(inner.Addr())
-	})
+	return iprange.AnyContains(b.Deny, cidr) || (limited && !slices.ContainsFunc(allowed, cidr.Overlaps))
 }
 
 func every[T any](list []T, holds func(T) bool) bool {

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"causeway/internal/clusterlabels"
+	"causeway/internal/phrase"
 )
 
 // Mistake is an annotation that is valid, but probably does not do what its author meant.
@@ -46,8 +47,11 @@ func Mistakes(self string, declared []Service, surroundings func() Surroundings)
 	annotations, _ := v.routedAnnotations(own)
 	c := mistakeCheck{own: own, annotations: annotations}
 	if _, derived := own.DerivedOf(); !derived {
-		c.peers = slices.DeleteFunc(byID(v.participants()), func(s *Service) bool { return s == own })
+		c.peers = slices.DeleteFunc(byID(v.participants()), func(s *Service) bool {
+			return s == own
+		})
 	}
+
 	c.compareOrders()
 	c.compareBoundaries()
 	if !slices.ContainsFunc(slices.Collect(maps.Keys(annotations)), isBalancingSetting) {
@@ -110,6 +114,7 @@ func (c *mistakeCheck) checkNames() {
 	for _, w := range c.options.Weights {
 		named[AnnotationClusters] = append(named[AnnotationClusters], w.Cluster)
 	}
+
 	for _, t := range c.boundary() {
 		if t.key == clusterlabels.LabelCluster {
 			named[AnnotationOnlyClusters] = append(named[AnnotationOnlyClusters], t.values...)
@@ -257,8 +262,5 @@ func (c *mistakeCheck) checkEffects() {
 // shortList joins the first few names.
 func shortList(names []string) string {
 	const most = 8
-	if len(names) > most {
-		return fmt.Sprintf("%s and %d more", strings.Join(names[:most], ", "), len(names)-most)
-	}
-	return strings.Join(names, ", ")
+	return phrase.Some(names, most)
 }

@@ -16,6 +16,7 @@ import (
 	"causeway/clustermesh/peering/peerstore"
 	"causeway/clustermesh/peering/preflight"
 	"causeway/clustermesh/peering/records"
+	"causeway/internal/phrase"
 	"causeway/internal/validate"
 	"causeway/internal/wait"
 )
@@ -34,8 +35,8 @@ import (
 // StageMerge reports the steps that concern both clusters' meshes.
 const StageMerge Stage = "merge"
 
-// mergePatience is how long a merge waits for other merges and connects.
-const mergePatience = 45 * time.Second
+// mergeTimeout is how long a merge waits for other merges and connects.
+const mergeTimeout = 45 * time.Second
 
 // merger runs this cluster's part of merges.
 type merger struct {
@@ -77,7 +78,7 @@ func (c *connect) prepareMerge(ctx context.Context) error {
 		}
 		// A random pause separates merges that each got some of the locks.
 		pause := 50*time.Millisecond + mathrand.N(min(time.Second/2+time.Since(began), 5*time.Second))
-		if !isBusy(err) || time.Since(began) > mergePatience || !wait.Sleep(ctx, pause) {
+		if !isBusy(err) || time.Since(began) > mergeTimeout || !wait.Sleep(ctx, pause) {
 			return fmt.Errorf("cannot merge with the mesh of %s, and nothing was changed: %w", c.token.Cluster, err)
 		}
 	}
@@ -136,13 +137,10 @@ func (c *connect) planMerge() {
 func formatPairs(pairs []mergeplan.Pair) string {
 	const shown = 12
 	var texts []string
-	for _, p := range pairs[:min(len(pairs), shown)] {
+	for _, p := range pairs {
 		texts = append(texts, p.String())
 	}
-	if len(pairs) > shown {
-		texts = append(texts, fmt.Sprintf("and %d more", len(pairs)-shown))
-	}
-	return strings.Join(texts, ", ")
+	return strings.Join(phrase.Shorten(texts, shown, "and %d more"), ", ")
 }
 
 // joinMeshes is join for a merge.

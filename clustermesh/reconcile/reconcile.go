@@ -21,6 +21,7 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/identity"
 	"causeway/internal/problem"
+	"causeway/internal/wait"
 )
 
 // Bounds of the retry backoff for failed rows. The delay doubles each time.
@@ -107,21 +108,20 @@ func New[T any](
 ) *Reconciler[T] {
 	return &Reconciler[T]{
 		name: name, table: rows, db: tables.DB, target: target, synced: synced,
-		prune: make(chan struct{}, 1), log: log.With("target", name), failed: map[string]*failure[T]{},
+		prune: make(chan struct{}, 1), log: log.With("target", name),
+		failed:  map[string]*failure[T]{},
 		applied: map[string]T{}, flushes: make(chan chan<- error),
 	}
 }
 
 // Prune schedules a prune. It never blocks.
 func (r *Reconciler[T]) Prune() {
-	select {
-	case r.prune <- struct{}{}:
-	default:
-	}
+	wait.Notify(r.prune)
 }
 
 // Run reconciles until ctx is done.
 func (r *Reconciler[T]) Run(ctx context.Context) error {
+	// statedb needs a write transaction to subscribe to changes. No row is written.
 	txn := r.db.WriteTxn(r.table)
 	changes, err := r.table.Changes(txn)
 	if err != nil {
@@ -141,6 +141,7 @@ func (r *Reconciler[T]) Run(ctx context.Context) error {
 		} else {
 			retry.Stop()
 		}
+
 		select {
 		case <-more:
 		case <-retry.C:
@@ -159,7 +160,9 @@ func (r *Reconciler[T]) Run(ctx context.Context) error {
 
 // applyChanges applies the changes up to now. It returns a channel that is
 // closed when there are more.
-func (r *Reconciler[T]) applyChanges(ctx context.Context, changes statedb.ChangeIterator[*table.Row[T]]) <-chan struct{} {
+func (r *Reconciler[T]) applyChanges(
+	ctx context.Context, changes statedb.ChangeIterator[*table.Row[T]],
+) <-chan struct{} {
 	read := r.db.ReadTxn()
 	batch, _ := changes.Next(read)
 	var done []outcome[T]
@@ -177,10 +180,13 @@ func (r *Reconciler[T]) applyChanges(ctx context.Context, changes statedb.Change
 		case r.UpdateAll != nil && !change.Deleted && (!r.BatchOnlyNew || change.Object.IsNew()):
 			updates = append(updates, change.Object)
 		default:
+			// The batched updates came first, so they must be applied first.
 			flush()
 			done = r.applyChange(ctx, change, done)
 		}
 		n++
+
+		// A long batch must not hold back statuses or urgent rows until its end.
 		if n%statusBatchSize == 0 {
 			flush()
 			r.setStatuses(done)
@@ -214,6 +220,7 @@ func (r *Reconciler[T]) applyChange(
 		r.remove(ctx, key, row.Object)
 		return done
 	}
+
 	if old := r.failed[key]; old != nil && old.deleted {
 		// A row whose deletion failed exists again. The update overwrites the
 		// old entry, or deletes it if the row has moved.
@@ -343,6 +350,7 @@ func (r *Reconciler[T]) retry(ctx context.Context) []outcome[T] {
 		}
 		done = append(done, r.update(ctx, key, row))
 	}
+
 	if len(r.failed) < before {
 		r.retrySoon(now)
 	}
@@ -364,6 +372,7 @@ func (r *Reconciler[T]) setStatuses(done []outcome[T]) {
 	if len(done) == 0 {
 		return
 	}
+
 	now := time.Now()
 	applied := &table.Status{Kind: table.Done, At: now}
 	var failed *table.Status // shared by consecutive rows with the same error
@@ -389,6 +398,7 @@ func (r *Reconciler[T]) runPrune(ctx context.Context) {
 	for id := range settled {
 		settled[id] = r.synced(identity.ClusterID(id))
 	}
+
 	synced := func(id identity.ClusterID) bool { return settled[id] }
 	desired := func(yield func(T) bool) { r.table.Objects(r.db.ReadTxn())(yield) }
 	var err error

@@ -17,6 +17,7 @@ import (
 	"sync"
 	"time"
 
+	"causeway/internal/wait"
 	"causeway/lb"
 	"causeway/lb/l7/internal/balance"
 	"causeway/lb/l7/state"
@@ -55,23 +56,19 @@ func newFeed(table *balance.Table, policies func([]state.Update) error, log *slo
 // follow reads the agent's state until ctx ends. Without an agent, the table
 // keeps its last state.
 func (f *feed) follow(ctx context.Context, socket string) {
-	pause := minBackoff
+	pauses := wait.NewBackoff(minBackoff, maxBackoff)
 	for ctx.Err() == nil {
 		read, err := f.readAgent(ctx, socket)
 		if ctx.Err() != nil {
 			return
 		}
 		if read {
-			pause = minBackoff
+			pauses.Reset()
 		}
 		f.report(fmt.Sprintf(
 			"cannot read the agent's state from %s: %v; using the last known state; check that the agent is running",
 			socket, err))
-		select {
-		case <-ctx.Done():
-		case <-time.After(pause):
-		}
-		pause = min(2*pause, maxBackoff)
+		wait.Sleep(ctx, pauses.NextBackOff())
 	}
 }
 
@@ -90,10 +87,12 @@ func (f *feed) readAgent(ctx context.Context, socket string) (read bool, err err
 	if synced, _ := f.status(); synced {
 		from += "&" + state.Knows
 	}
+
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, from, nil)
 	if err != nil {
 		return false, err
 	}
+
 	response, err := transport.RoundTrip(request)
 	if err != nil {
 		return false, err
@@ -134,6 +133,7 @@ func (f *feed) read(r io.Reader) (read bool, err error) {
 		f.apply(updates)
 		read = true
 	}
+
 	if lines.Err() != nil {
 		return read, lines.Err()
 	}
@@ -156,10 +156,12 @@ func (f *feed) apply(updates []state.Update) {
 
 // trackFrontends tracks the updates that affect frontends. f.mu is held.
 func (f *feed) trackFrontends(u *state.Update) {
+	// A snapshot is collected aside, so that the old frontends serve until Synced.
 	current := f.frontends
 	if f.pending != nil {
 		current = f.pending
 	}
+
 	switch {
 	case u.Reset:
 		f.pending = map[netip.AddrPort]lb.PortKey{}

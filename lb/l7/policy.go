@@ -46,10 +46,11 @@ func (p *proxy) serveRedirected(c *connection) connState {
 	peer := c.client.Address
 	pass := p.gate.Detour(peer, client.Frontend.Addr(), policy.TCP)
 	verdict := pass.Verdict(peer)
-	client.Original = new(verdict.Sighting)
+	client.Original = new(verdict.Flow)
 	if verdict.Direction == policy.Ingress {
 		client.Address = netip.AddrPortFrom(verdict.Peer, 0)
 	}
+
 	if !p.charge(c, client.Address.Addr()) {
 		return ended
 	}
@@ -57,6 +58,7 @@ func (p *proxy) serveRedirected(c *connection) connState {
 		p.dns.ServeTCP(p.ctx, client.Conn, peer, pass)
 		return ended
 	}
+
 	client.Guard, client.Port, client.Server = pass, p.redirects, p.redirects.Server(peer)
 	client.Pod = p.table.Client(client.Address.Addr())
 	return p.serveClient(client)

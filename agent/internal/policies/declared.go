@@ -127,8 +127,8 @@ func (s *declaredStore) isInvalid(path string) bool {
 
 // problems describes the policies that etcd has lost and does not get back.
 func (s *declaredStore) problems() problem.List {
-	if s.set.Stranded() {
-		return problem.List{problem.New(problem.Policy, "%s", s.strandedMessage())}
+	if s.set.BothCopiesLost() {
+		return problem.List{problem.New(problem.Policy, "%s", s.copiesLostMessage())}
 	}
 	if err := s.set.Failure(); err != nil {
 		return problem.List{problem.New(problem.Policy,
@@ -137,7 +137,7 @@ func (s *declaredStore) problems() problem.List {
 	return nil
 }
 
-func (s *declaredStore) strandedMessage() string {
+func (s *declaredStore) copiesLostMessage() string {
 	return fmt.Sprintf("this node and etcd have both lost the policies, so no pod starts here: start the other nodes' "+
 		"agents, or restore a backup; to give up all policies, remove %s* and restart the agent", s.cfg.File)
 }
@@ -150,8 +150,8 @@ func (s *declaredStore) list(ctx context.Context) (map[policy.Ref]policy.Documen
 	}
 
 	// Any change would pass for the whole set.
-	if s.set.Stranded() {
-		return nil, api.Conflict("%s", s.strandedMessage())
+	if s.set.BothCopiesLost() {
+		return nil, api.Conflict("%s", s.copiesLostMessage())
 	}
 
 	all := map[policy.Ref]policy.Document{}

@@ -43,7 +43,7 @@ type Client struct {
 	// server then sees the client's IP, so no header is added to carry it.
 	Server *balance.Endpoint
 	// Original is the connection before that redirect, or nil.
-	Original *policy.Sighting
+	Original *policy.Flow
 	// Busy is set while requests arrive less than [Pause] apart. A goroutine then
 	// waits for the next one, which is faster than resuming but uses more memory.
 	Busy bool
@@ -165,9 +165,10 @@ func DefaultLimits() Limits {
 		HeaderBytes: 96 << 10, HeaderFields: 1000,
 		AnswerHeaderBytes: 1 << 20, AnswerHeaderFields: 2000,
 		HeaderTimeout: 15 * time.Second, IdleTimeout: time.Hour, ConnectTimeout: 2 * time.Second,
-		UpstreamGreeting: 20 * time.Second, UpstreamIdle: 60 * time.Second, UpstreamSilence: 5 * time.Second,
-		Connections: 500_000,
-		Streams:     16_000, Resets: 1000,
+		UpstreamGreeting: 20 * time.Second, UpstreamIdle: 60 * time.Second,
+		UpstreamSilence: 5 * time.Second,
+		Connections:     500_000,
+		Streams:         16_000, Resets: 1000,
 		Buffer: 64 << 10,
 	}
 }

@@ -65,8 +65,8 @@ func (o *Objects) save(c durable.Copy) {
 
 // Losses describes the objects that etcd has lost and does not get back.
 func (o *Objects) Losses() problem.List {
-	if o.stored.Stranded() {
-		return problem.List{problem.New(problem.Gateway, "%s", o.strandedMessage())}
+	if o.stored.BothCopiesLost() {
+		return problem.List{problem.New(problem.Gateway, "%s", o.copiesLostMessage())}
 	}
 	if err := o.stored.Failure(); err != nil {
 		return problem.List{problem.New(problem.Gateway,
@@ -78,7 +78,7 @@ func (o *Objects) Losses() problem.List {
 	return nil
 }
 
-func (o *Objects) strandedMessage() string {
+func (o *Objects) copiesLostMessage() string {
 	return fmt.Sprintf("this node and etcd have both lost the gateway objects: start the other nodes' agents, or restore "+
 		"a backup; to give up all routes and access controls, remove %s* and restart the agent", o.cfg.File)
 }

@@ -1,11 +1,10 @@
 package restricted
 
 import (
-	"fmt"
 	"maps"
 	"slices"
-	"strings"
 
+	"causeway/internal/phrase"
 	"causeway/internal/problem"
 	"causeway/lb"
 	"causeway/lb/routing"
@@ -14,7 +13,7 @@ import (
 // maxNamed is the number of ports that status names for one cause.
 const maxNamed = 5
 
-func (k *Keeper) snapshot() (frontends []lb.Frontend, rulesErr, resetErr error) {
+func (k *Watcher) snapshot() (frontends []lb.Frontend, rulesErr, resetErr error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return slices.Collect(maps.Values(k.frontends)), k.rulesErr, k.resetErr
@@ -25,7 +24,7 @@ func portOf(f lb.Frontend) routing.ServicePort {
 }
 
 // Closed describes the ports that reject all connections or requests, each with its cause.
-func (k *Keeper) Closed() (problems problem.List) {
+func (k *Watcher) Closed() (problems problem.List) {
 	frontends, _, _ := k.snapshot()
 	causes := map[routing.ServicePort]string{}
 	outage := k.cfg.ProxyOutage()
@@ -66,7 +65,7 @@ func (k *Keeper) Closed() (problems problem.List) {
 
 // Bypasses describes the ways past access controls that this node knows of and
 // cannot close.
-func (k *Keeper) Bypasses() (problems problem.List) {
+func (k *Watcher) Bypasses() (problems problem.List) {
 	frontends, rulesErr, resetErr := k.snapshot()
 	if names := k.unexposedServices(); len(names) > 0 && rulesErr != nil {
 		problems = append(problems, problem.New(problem.Policy,
@@ -100,7 +99,7 @@ func (k *Keeper) Bypasses() (problems problem.List) {
 	return problems
 }
 
-func (k *Keeper) unexposedServices() (names []string) {
+func (k *Watcher) unexposedServices() (names []string) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for name := range k.unexposed {
@@ -112,8 +111,5 @@ func (k *Keeper) unexposedServices() (names []string) {
 // some lists the first few of the distinct names.
 func some(names []string) string {
 	names = slices.Compact(slices.Sorted(slices.Values(names)))
-	if more := len(names) - maxNamed; more > 0 {
-		return fmt.Sprintf("%s and %d more", strings.Join(names[:maxNamed], ", "), more)
-	}
-	return strings.Join(names, ", ")
+	return phrase.Some(names, maxNamed)
 }

@@ -256,7 +256,7 @@ func (r *Rows) Problems() (problems problem.List) {
 		problems = append(problems, problem.New(problem.Gateway, "%d more gateway rows are ignored", more))
 	}
 
-	held := !r.heldSince.IsZero() && time.Since(r.heldSince) > heldPatience && r.cfg.Store.Status().Connected
+	held := !r.heldSince.IsZero() && time.Since(r.heldSince) > heldTimeout && r.cfg.Store.Status().Connected
 	switch {
 	case !r.blocking.Load():
 	case r.state.IsListed() && r.distrust:

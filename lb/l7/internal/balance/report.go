@@ -48,7 +48,7 @@ func (p *Port) FailingClusters() (clusters []string) {
 }
 
 // findings is the tracker's summary, unless no other cluster could matter.
-func (p *Port) findings() (findings []results.Finding, moved map[string]float64) {
+func (p *Port) findings() (findings []results.FailingCluster, moved map[string]float64) {
 	if !p.Base().results.Steering() || (len(clustersOf(p.Endpoints())) < 2 && p.Route().Excluded == "") {
 		return nil, nil
 	}
@@ -57,13 +57,13 @@ func (p *Port) findings() (findings []results.Finding, moved map[string]float64)
 	// A cluster without a share has seen only retries of what failed elsewhere, or has
 	// become unreachable since. Neither explains where requests go.
 	planned, _, _ := p.plannedShares()
-	return slices.DeleteFunc(findings, func(f results.Finding) bool {
+	return slices.DeleteFunc(findings, func(f results.FailingCluster) bool {
 		return f.State == results.Suspected && planned[f.Cluster] == 0 && moved[f.Cluster] == 0
 	}), moved
 }
 
 // explain says which clusters fail requests, and what keeps those from moving.
-func (p *Port) explain(findings []results.Finding) string {
+func (p *Port) explain(findings []results.FailingCluster) string {
 	var parts, named []string
 	for _, f := range findings {
 		switch {
@@ -81,7 +81,7 @@ func (p *Port) explain(findings []results.Finding) string {
 	return strings.Join(parts, "; ")
 }
 
-func (p *Port) obstacle(f results.Finding) string {
+func (p *Port) obstacle(f results.FailingCluster) string {
 	plan := p.plan.Load()
 	switch {
 	case len(f.AlsoFailing) > 0:
@@ -123,6 +123,7 @@ func (p *Port) plannedShares() (shares map[string]float64, reason, code string) 
 func (f *fastest) shares(now time.Duration) (shares map[string]float64, reason string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	f.advance(now)
 	// An unused cluster keeps its window, but is no reason for the shares.
 	total := 0
@@ -132,6 +133,7 @@ func (f *fastest) shares(now time.Duration) (shares map[string]float64, reason s
 			leads[f.leader(i)] = true
 		}
 	}
+
 	for i, p := range f.pools {
 		picks := p.counts[0] + p.counts[1]
 		total += picks
@@ -143,6 +145,7 @@ func (f *fastest) shares(now time.Duration) (shares map[string]float64, reason s
 			reason = "least latency: " + p.name() + " is slower with more requests"
 		}
 	}
+
 	shares = map[string]float64{}
 	if reason != "" && total > 0 {
 		for _, p := range f.pools {
@@ -152,6 +155,7 @@ func (f *fastest) shares(now time.Duration) (shares map[string]float64, reason s
 		}
 		return shares, reason
 	}
+
 	reason = ""
 	for i, p := range f.pools {
 		if leader := f.pools[f.leader(i)]; p.Share > 0 {
@@ -161,6 +165,7 @@ func (f *fastest) shares(now time.Duration) (shares map[string]float64, reason s
 			}
 		}
 	}
+
 	if reason == "" {
 		return nil, ""
 	}

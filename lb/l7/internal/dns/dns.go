@@ -50,8 +50,8 @@ type Proxy struct {
 	closed  bool
 }
 
-// verdict is the subset of gate.Verdict that the proxy uses.
-type verdict interface {
+// queryPolicy is the subset of gate.Verdict that the proxy uses.
+type queryPolicy interface {
 	Allows(*policy.Said) bool
 	Refused()
 	HasServerNames() bool
@@ -60,16 +60,18 @@ type verdict interface {
 
 // checkQuery reports whether a query may be forwarded. For a denied query it also
 // returns the response, if there is one.
-func checkQuery(v verdict, query []byte) (allowed bool, refusal []byte) {
+func checkQuery(v queryPolicy, query []byte) (allowed bool, refusal []byte) {
 	var m dns.Msg
 	var said policy.Said
 	readable := m.Unpack(query) == nil && !m.Response
 	if readable && m.Opcode == dns.OpcodeQuery && len(m.Question) == 1 {
 		said.Query = m.Question[0].Name
 	}
+
 	if v.Allows(&said) {
 		return true, nil
 	}
+
 	v.Refused()
 	if readable {
 		refusal = rejection(v, &m, said.Query)
@@ -79,11 +81,12 @@ func checkQuery(v verdict, query []byte) (allowed bool, refusal []byte) {
 
 // admitResponse admits the addresses of a response, and returns the response for the
 // client.
-func (p *Proxy) admitResponse(v verdict, response []byte) []byte {
+func (p *Proxy) admitResponse(v queryPolicy, response []byte) []byte {
 	var m dns.Msg
 	if m.Unpack(response) != nil || !m.Response || len(m.Question) != 1 {
 		return response
 	}
+
 	var addresses []netip.Addr
 	var ttl time.Duration
 	for _, record := range m.Answer {
@@ -93,11 +96,13 @@ func (p *Proxy) admitResponse(v verdict, response []byte) []byte {
 			}
 		}
 	}
+
 	if err := v.Admit(m.Question[0].Name, addresses, min(ttl, maxTTL)+Grace); isOverShare(err) {
 		return overShareResponse(&m)
 	} else if err != nil {
 		p.Log.Warn("failed to allow the addresses of a DNS name", "name", m.Question[0].Name, "error", err)
 	}
+
 	m.Compress = true
 	if withoutECH(&m) && v.HasServerNames() {
 		if packed, err := m.Pack(); err == nil {
@@ -132,7 +137,9 @@ func withoutECH(m *dns.Msg) (changed bool) {
 	for _, record := range m.Answer {
 		if r, ok := record.(*dns.HTTPS); ok {
 			before := len(r.Value)
-			r.Value = slices.DeleteFunc(r.Value, func(v dns.SVCBKeyValue) bool { return v.Key() == dns.SVCB_ECHCONFIG })
+			r.Value = slices.DeleteFunc(r.Value, func(v dns.SVCBKeyValue) bool {
+				return v.Key() == dns.SVCB_ECHCONFIG
+			})
 			changed = changed || len(r.Value) < before
 		}
 	}

@@ -6,7 +6,6 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/base64"
-	"encoding/pem"
 	"hash/maphash"
 	"net/http"
 	"net/url"
@@ -15,6 +14,7 @@ import (
 	"sync"
 	"time"
 
+	"causeway/identity/pki"
 	"causeway/lb/l7/exchange"
 	"causeway/lb/routing"
 	"causeway/lb/routing/match"
@@ -41,10 +41,12 @@ func (f *Filters) handshakeConfig(l *match.Listener, name []byte) (cfg *tls.Conf
 	if l.ClientCAs != "" || l.Protocol != routing.HTTPS {
 		return cfg, l.ClientCAs != ""
 	}
+
 	filters := f.Index.ClientCertificates(l, name)
 	if len(filters) == 0 {
 		return cfg, false
 	}
+
 	var cas []string
 	if !slices.ContainsFunc(filters, func(c *routing.ClientCertificate) bool { return c.AnyIssuer }) {
 		for _, c := range filters {
@@ -60,12 +62,15 @@ func (t *listenerTLS) askingFor(plain *tls.Config, cas string) *tls.Config {
 	key := maphash.String(hashSeed, cas)
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	if cfg := t.asking[key]; cfg != nil {
 		return cfg
 	}
+
 	if t.asking == nil || len(t.asking) >= maxAskingConfigs {
 		t.asking = map[uint64]*tls.Config{}
 	}
+
 	cfg := plain.Clone()
 	// A resumed session would bring another host's certificate, or none.
 	cfg.ClientAuth, cfg.SessionTicketsDisabled, cfg.ClientCAs = tls.RequestClientCert, true, namesOf(cas)
@@ -77,7 +82,7 @@ func (t *listenerTLS) askingFor(plain *tls.Config, cas string) *tls.Config {
 func namesOf(cas string) *x509.CertPool {
 	pool := x509.NewCertPool()
 	size := 0
-	for block, rest := pem.Decode([]byte(cas)); block != nil; block, rest = pem.Decode(rest) {
+	for block := range pki.Blocks([]byte(cas)) {
 		if c, err := x509.ParseCertificate(block.Bytes); err == nil {
 			pool.AddCert(c)
 			size += 2 + len(c.RawSubject)
@@ -92,11 +97,11 @@ func namesOf(cas string) *x509.CertPool {
 // verdicts caches the results for a connection's certificate, newest last.
 type verdicts struct {
 	mu   sync.Mutex
-	list []*verdict
+	list []*chainResult
 }
 
-// verdict is the result of one filter for one certificate chain.
-type verdict struct {
+// chainResult is the result of one filter for one certificate chain.
+type chainResult struct {
 	filter [sha256.Size]byte
 	until  time.Time
 	result certificateResult
@@ -104,10 +109,11 @@ type verdict struct {
 	headers []exchange.Edit
 }
 
-func (vs *verdicts) of(t *trust, chain []*x509.Certificate, now time.Time) *verdict {
+func (vs *verdicts) of(t *trust, chain []*x509.Certificate, now time.Time) *chainResult {
 	vs.mu.Lock()
 	defer vs.mu.Unlock()
-	i := slices.IndexFunc(vs.list, func(v *verdict) bool { return v.filter == t.key })
+
+	i := slices.IndexFunc(vs.list, func(v *chainResult) bool { return v.filter == t.key })
 	switch {
 	case i >= 0 && now.Before(vs.list[i].until):
 		return vs.list[i]
@@ -116,7 +122,7 @@ func (vs *verdicts) of(t *trust, chain []*x509.Certificate, now time.Time) *verd
 	case len(vs.list) == maxVerdicts:
 		vs.list = slices.Delete(vs.list, 0, 1)
 	}
-	v := &verdict{filter: t.key}
+	v := &chainResult{filter: t.key}
 	v.result, v.until = t.check(chain, now)
 	if v.result.admits() {
 		v.headers = certificateHeaders(t.ClientCertificate, chain, v.result)
@@ -139,6 +145,7 @@ func (t *trust) apply(r *request) {
 		r.respond(http.StatusForbidden, certificateRequired)
 		return
 	}
+
 	// r.Host may have been rewritten.
 	host, _ := match.Hostname(r.message.Host())
 	if other := len(s.name) > 0 && string(host) != string(s.name); other || s.verdicts == nil {
@@ -148,11 +155,13 @@ func (t *trust) apply(r *request) {
 		r.plan.Close = !other
 		return
 	}
+
 	v := s.verdicts.of(t, s.peer, time.Now())
 	if !v.result.admits() {
 		t.reject(r, v.result)
 		return
 	}
+
 	if screen, ok := r.plan.Screen.(match.Screen); ok {
 		r.plan.Screen = screen | match.VerifiesClients
 	}
@@ -166,6 +175,7 @@ func (t *trust) reject(r *request, result certificateResult) {
 	if result == certificateMissing {
 		reason = certificateRequired
 	}
+
 	switch {
 	case result == certificateOfOther:
 	case t.ErrorPage != "":
@@ -194,6 +204,7 @@ func certificateHeaders(
 		}
 		return []exchange.Edit{edit(match.ClientCert, value), edit("client-cert-chain", "")}
 	}
+
 	if result != certificateAbsent {
 		leaf := chain[0]
 		subject, issuer = distinguishedName(leaf.RawSubject), distinguishedName(leaf.RawIssuer)
@@ -206,10 +217,11 @@ func certificateHeaders(
 			state = "FAILED:unable to verify the first certificate"
 		}
 		if c.Forward {
-			text := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: leaf.Raw})
+			text := pki.EncodeCert(leaf)
 			value = strings.ReplaceAll(url.QueryEscape(string(text)), "+", "%20")
 		}
 	}
+
 	return []exchange.Edit{
 		edit("ssl-client-verify", cmp.Or(state, "NONE")), edit("ssl-client-subject-dn", subject),
 		edit("ssl-client-issuer-dn", issuer), edit("ssl-client-cert", value),

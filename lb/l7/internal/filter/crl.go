@@ -6,10 +6,11 @@ import (
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"encoding/asn1"
-	"encoding/pem"
 	"errors"
 	"fmt"
 	"time"
+
+	"causeway/identity/pki"
 )
 
 // revocationList is a parsed CRL, whose signature is yet to be checked.
@@ -22,7 +23,7 @@ type revocationList struct {
 }
 
 func parseCRLs(text string) (all []revocationList, err error) {
-	for block, rest := pem.Decode([]byte(text)); block != nil; block, rest = pem.Decode(rest) {
+	for block := range pki.Blocks([]byte(text)) {
 		if block.Type != "X509 CRL" {
 			continue
 		}
@@ -31,7 +32,10 @@ func parseCRLs(text string) (all []revocationList, err error) {
 			return nil, fmt.Errorf("parse the CRL: %w", err)
 		}
 		content := &parsed.TBSCertList
-		l := revocationList{issuer: content.Issuer.String(), serials: map[string]struct{}{}, next: content.NextUpdate}
+		l := revocationList{
+			issuer: content.Issuer.String(), serials: map[string]struct{}{},
+			next: content.NextUpdate,
+		}
 		for _, entry := range content.RevokedCertificates {
 			l.serials[entry.SerialNumber.String()] = struct{}{}
 		}
@@ -39,6 +43,7 @@ func parseCRLs(text string) (all []revocationList, err error) {
 		l.signedBy = func(ca *x509.Certificate) bool { return ca.CheckCRLSignature(parsed) == nil }
 		all = append(all, l)
 	}
+
 	if all == nil {
 		return nil, errors.New(`the CRL has no PEM block "X509 CRL"`)
 	}
@@ -66,6 +71,7 @@ func statusIn(
 	} else if _, err := asn1.Unmarshal(issuer.RawSubject, &name); err != nil {
 		return unusableCRL, next
 	}
+
 	for _, l := range crls {
 		if l.issuer != name.String() {
 			continue

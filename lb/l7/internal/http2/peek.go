@@ -8,6 +8,7 @@ import (
 
 	"golang.org/x/net/http2/hpack"
 
+	"causeway/internal/wait"
 	"causeway/lb/l7/exchange"
 )
 
@@ -32,9 +33,11 @@ func (a *awaited) ReadAhead(p *exchange.Plan, n int) []byte {
 		if done {
 			return body
 		}
+
 		if received != seen { // Empty frames are no progress.
 			seen, deadline = received, p.PeekDeadline(a.s.c.limits, int64(received))
 		}
+
 		select {
 		case <-a.arrived:
 		case <-time.After(time.Until(deadline)):
@@ -56,17 +59,21 @@ func (a *awaited) poll(n int) (body []byte, received int, done bool) {
 	defer b.flush()
 	s := a.s
 	c := a.s.c
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	received = len(s.body.buf)
 	if s.done {
 		return nil, received, false
 	} else if received >= n || s.clientEnd {
 		return bytes.Clone(s.body.buf), received, true
 	}
+
 	if a.arrived == nil {
 		a.arrived = make(chan struct{}, 1)
 	}
+
 	if !a.continued && exchange.ExpectsContinue(&a.request) {
 		a.continued = true
 		c.mu.Lock()
@@ -74,6 +81,7 @@ func (a *awaited) poll(n int) (body []byte, received int, done bool) {
 		c.mu.Unlock()
 		b.add(&c.conn)
 	}
+
 	// The window may be smaller than n, or partly spent on padding.
 	if short := n - received - (streamWindow(c.limits) - s.upOutstanding); short > 0 {
 		s.upOutstanding -= short
@@ -85,10 +93,7 @@ func (a *awaited) poll(n int) (body []byte, received int, done bool) {
 
 // wake tells ReadAhead that more of the body has arrived. The stream's lock is held.
 func (a *awaited) wake() {
-	select {
-	case a.arrived <- struct{}{}:
-	default:
-	}
+	wait.Notify(a.arrived)
 }
 
 // bodyLimit returns how much of the request's body is kept in one piece.
