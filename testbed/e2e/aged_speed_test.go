@@ -39,6 +39,7 @@ type ratePaths map[string]*conngen.Generator
 // node with a fresh one's, in interleaved samples.
 func TestAgedSpeed(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
+	testenv.Measures(t)
 	aging := testbed.AgeOptions{Turnover: 1}
 	samples := rateSamples
 	if *agedRounds == 0 {

@@ -21,6 +21,7 @@ type appPhases map[string]func(appsBed)
 // applications share a test-bed and its faults.
 func TestKubernetesApplications(t *testing.T) {
 	testenv.Release(t, testenv.Applications)
+	testenv.Measures(t)
 	testenv.Bed(t)
 	for _, network := range []testbed.Network{testbed.NetworkCalico, testbed.NetworkAWS} {
 		t.Run(string(network), func(t *testing.T) {

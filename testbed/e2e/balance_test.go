@@ -14,6 +14,7 @@ import (
 // needs the CPUs to itself.
 func TestLeastLatency(t *testing.T) {
 	testenv.Release(t, testenv.L7)
+	testenv.Measures(t)
 	testenv.Tools(t, "haproxy", "nginx")
 	b := newBalanceBed(t)
 	b.addService("least_latency", false)

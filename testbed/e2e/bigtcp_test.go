@@ -17,6 +17,7 @@ import (
 // apply the setting to running pods, and report it.
 func TestBigTCPFollowsTheMesh(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
+	testenv.Measures(t)
 	testenv.Tools(t, "ip", "curl")
 	t.Parallel()
 	const node, pod, off, on = "east/node1", "east/pod:a", 65536, 196608

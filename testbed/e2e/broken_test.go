@@ -57,6 +57,7 @@ func (c brokenCase) String() string {
 // cases and balancers run at the same time, each with its own port of the backends.
 func TestFailoverByResults(t *testing.T) {
 	testenv.Release(t, testenv.L7)
+	testenv.Measures(t)
 	testenv.Tools(t, "haproxy", "nginx")
 	b := newBrokenBed(t)
 	b.inject(b.bed.Delay(t.Context(), "east", "west", testbed.Distance{RTT: 80 * time.Millisecond}))

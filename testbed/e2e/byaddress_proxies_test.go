@@ -114,6 +114,7 @@ func TestProxiesWithoutPodCIDRs(t *testing.T) {
 // Nodes and clusters that die are noticed as soon without pod CIDRs.
 func TestScenariosWithoutPodCIDRs(t *testing.T) {
 	testenv.Release(t, testenv.Scenarios)
+	testenv.Measures(t)
 	for _, network := range []testbed.Network{testbed.NetworkAWS, testbed.NetworkCalico} {
 		t.Run(string(network), func(t *testing.T) {
 			files := slices.DeleteFunc(scenarioFiles(t), func(s *testbed.Scenario) bool {

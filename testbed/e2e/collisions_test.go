@@ -41,6 +41,7 @@ func (m *mesh) outsideServer(addresses ...string) (gateway string) {
 // knows of any, and the first one connects.
 func TestConnectTakesNoAddress(t *testing.T) {
 	testenv.Release(t, testenv.Mesh)
+	testenv.Measures(t)
 	testenv.Tools(t, "ip")
 	t.Parallel()
 	m := apart(t, 2, "east", "west", "north")

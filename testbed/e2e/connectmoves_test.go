@@ -50,6 +50,7 @@ func (m *mesh) connectThrough(client string, to netip.AddrPort, fault func()) (r
 // All backends are 80 ms away, on paths that lose 2 % of the packets.
 func TestNoConnectFailsAtADistance(t *testing.T) {
 	testenv.Release(t, testenv.Distance)
+	testenv.Measures(t)
 	testenv.Tools(t, "ss")
 	const rtt = 80 * time.Millisecond
 	m := &mesh{T: t, bed: mustUp(t, testbed.Options{

@@ -471,6 +471,7 @@ func (m *mesh) keepConnectionThrough(
 // BPF map entry.
 func TestEtcdOutageUnderTraffic(t *testing.T) {
 	testenv.Release(t, testenv.Store)
+	testenv.Measures(t)
 	t.Parallel()
 	m := newMesh(t)
 	ctx := t.Context()

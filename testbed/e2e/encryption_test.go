@@ -84,6 +84,7 @@ func slotOf(device string) int { return int(device[len(device)-1] - '0') }
 // nodes fail. The marker in the pods' traffic must never appear.
 func TestNothingInTheClear(t *testing.T) {
 	testenv.Default(t)
+	testenv.Measures(t)
 	testenv.Tools(t, "ip")
 	t.Parallel()
 	m := newUnconnected(t, 2, "east", "west")

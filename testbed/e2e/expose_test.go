@@ -69,6 +69,7 @@ func checkExposedPort(m *matrixBed) {
 // nginx on two hosts and in pods backs one Service.
 func TestExposedNginx(t *testing.T) {
 	testenv.Release(t, testenv.Hosts)
+	testenv.Measures(t)
 	testenv.Tools(t, "nginx", "curl", "ss")
 	parallel(t)
 	m := newExposeBed(t, testbed.Options{})

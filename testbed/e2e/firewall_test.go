@@ -91,6 +91,7 @@ func namesPort(text string, closed openPort, all []openPort) string {
 // closed, the diagnosis names it.
 func TestBesideFirewall(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
+	testenv.Measures(t)
 	testenv.Tools(t, "nft")
 	t.Parallel()
 	m := newUnconnected(t, 2, "west", "east")

@@ -33,6 +33,7 @@ const (
 // same time. Only a run that measures uses the full durations and applies the limits.
 func TestFlowsCost(t *testing.T) {
 	testenv.Release(t, testenv.Flows)
+	testenv.Measures(t)
 	period := time.Second
 	if measurePromises {
 		period = 20 * time.Second

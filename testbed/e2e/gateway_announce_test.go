@@ -53,6 +53,7 @@ type announceBed struct {
 
 func TestGatewayAnnouncements(t *testing.T) {
 	testenv.Release(t, testenv.Gateway)
+	testenv.Measures(t)
 	for _, underlay := range []testbed.Underlay{testbed.UnderlayIPv4, testbed.UnderlayIPv6} {
 		t.Run(string(underlay), func(t *testing.T) { testAnnouncements(t, underlay) })
 	}

@@ -45,6 +45,7 @@ type routeBench struct {
 // 200. It uses the full size only with CAUSEWAY_PROMISES=1.
 func TestGatewayPropagation(t *testing.T) {
 	testenv.Release(t, testenv.Gateway)
+	testenv.Measures(t)
 	present := 200
 	added := 20
 	if measurePromises {

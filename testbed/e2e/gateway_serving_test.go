@@ -88,6 +88,7 @@ func (e *edge) webSocket() (check func(when string)) {
 // clusters have overlapping CIDRs.
 func TestGatewayKeepsServing(t *testing.T) {
 	testenv.Release(t, testenv.Gateway)
+	testenv.Measures(t)
 	t.Parallel()
 	e := newEdge(newMeshOf(t, testbed.Options{SameRanges: true}))
 	e.declare("shop", "shop", `service.cilium.io/global: "true", causeway.io/failover: "west,east"`)

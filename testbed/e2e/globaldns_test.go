@@ -392,6 +392,7 @@ func (b *publicBed) wantOnlyWest(fault string, inject func()) {
 
 func TestGlobalDNSWithBINDAndUnbound(t *testing.T) {
 	testenv.Release(t, testenv.Gateway)
+	testenv.Measures(t)
 	testenv.Tools(t, "named", "unbound", "curl", "unshare")
 	parallel(t)
 	outside := netip.AddrFrom4([4]byte{172, 29, 2, plan.HostKVStore}) // west's etcd

@@ -80,6 +80,7 @@ func (m *mesh) waitHubState(node, peer, state string) {
 // pod and Service addresses.
 func TestConnectThroughAHub(t *testing.T) {
 	testenv.Release(t, testenv.Mesh)
+	testenv.Measures(t)
 	parallel(t)
 	m := behindNAT(t, westDialsEast(testbed.Options{Clusters: []string{"east", "west", "north"}, Nodes: 2}))
 	for _, cluster := range []string{"west", "north"} {
@@ -162,6 +163,7 @@ func TestConnectThroughAHub(t *testing.T) {
 // Each link has an RTT of 250 ms, and north's has no UDP.
 func TestDistantHubWithoutIsolation(t *testing.T) {
 	testenv.Release(t, testenv.Distance)
+	testenv.Measures(t)
 	parallel(t)
 	clusters := []string{"east", "west", "north"}
 	m := behindNAT(t, westDialsEast(testbed.Options{

@@ -57,6 +57,7 @@ spec:
 // nanosecond is an instruction.
 func TestKernelPathCost(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
+	testenv.Measures(t)
 	testenv.Bed(t)
 	requireKernelWireGuard(t)
 	testenv.Tools(t, "ip", "wg")

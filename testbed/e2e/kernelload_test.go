@@ -116,6 +116,7 @@ const deadPeers = 500
 // The kernel retries a handshake under the lock that a new pod needs too.
 func TestPodsStartBesideDeadPeers(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
+	testenv.Measures(t)
 	testenv.Bed(t)
 	requireKernelWireGuard(t)
 	m := apartWith(t, testbed.Options{})

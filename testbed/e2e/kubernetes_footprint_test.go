@@ -23,6 +23,7 @@ import (
 // CAUSEWAY_FOOTPRINT_BINARY names another build to measure.
 func TestKubernetesFootprint(t *testing.T) {
 	testenv.Release(t, testenv.Install)
+	testenv.Measures(t)
 	k := ownKubernetes(t, testbed.Options{
 		Clusters: []string{"east"}, Nodes: 1, Bare: true, Binary: os.Getenv("CAUSEWAY_FOOTPRINT_BINARY"),
 	})

@@ -356,6 +356,7 @@ endpoints: [{addresses: [10.2.1.200], nodeName: node1, conditions: {ready: true}
 // The latency from a write to west's API server to east's BPF maps.
 func TestKubernetesPropagation(t *testing.T) {
 	testenv.Release(t, testenv.Kubernetes)
+	testenv.Measures(t)
 	const (
 		changes = 80
 		all     = 500 * time.Millisecond // from the write on

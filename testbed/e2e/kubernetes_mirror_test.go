@@ -106,6 +106,7 @@ func waitImportProblem(m *kubeMesh, text string, want bool) {
 // East writes through its controller, and west's agents write themselves.
 func TestKubernetesMirror(t *testing.T) {
 	testenv.Release(t, testenv.Install)
+	testenv.Measures(t)
 	testenv.Tools(t, "curl", "dig")
 	parallel(t)
 	k := bareBed(t, 2, testbed.NetworkCNI)

@@ -38,6 +38,7 @@ const twinServices = `
 // Three Kubernetes clusters with the same CIDRs. North has another CNI plugin.
 func TestKubernetesSameRanges(t *testing.T) {
 	testenv.Release(t, testenv.Install)
+	testenv.Measures(t)
 	parallel(t)
 	clusters := []string{"east", "west", "north"}
 	m := sameRanges(t, testbed.Options{Clusters: clusters, Kubernetes: true, NetworkOf: map[string]testbed.Network{"north": testbed.NetworkChained}, Ephemeral: true})

@@ -202,6 +202,7 @@ func (m *mesh) measureShares(t *testing.T) (r *testbed.LoadResult) {
 // TestL7 tests lb-l7 end to end.
 func TestL7(t *testing.T) {
 	testenv.Default(t)
+	testenv.Measures(t)
 	m := l7Mesh(t)
 	ctx := t.Context()
 

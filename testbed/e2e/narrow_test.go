@@ -113,6 +113,7 @@ func (t *transfer) look() (n int64, longest time.Duration, err error) {
 // and it recovers with the path.
 func TestPathNarrowsUnderTransfer(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
+	testenv.Measures(t)
 	t.Parallel()
 	m := newMeshOf(t, testbed.Options{Nodes: 1})
 	ctx := t.Context()

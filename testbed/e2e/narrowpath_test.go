@@ -13,6 +13,7 @@ import (
 // troubleshoot passes, and the MTU recovers soon after the path does.
 func TestNarrowPathIsNoProblem(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
+	testenv.Measures(t)
 	t.Parallel()
 	m := newUnconnected(t, 1, "west", "east", "north")
 	ctx := t.Context()

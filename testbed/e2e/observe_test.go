@@ -98,6 +98,7 @@ func (m *mesh) startObserve(node string, args ...string) (waitFor func(pattern s
 
 func TestObserveThreeClusters(t *testing.T) {
 	testenv.Release(t, testenv.Flows)
+	testenv.Measures(t)
 	t.Parallel()
 	b := newPolicyBed(t, testbed.Options{Clusters: []string{"east", "west", "north"}, Encryption: identity.EncryptOff})
 	client := b.party("east/default/client", "node1")

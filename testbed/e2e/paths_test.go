@@ -243,6 +243,7 @@ func (m *mesh) wantNoVerdicts(since time.Time, but ...string) {
 
 func TestLostTransitLink(t *testing.T) {
 	testenv.Release(t, testenv.Mesh)
+	testenv.Measures(t)
 	testenv.Tools(t, "nft", "haproxy")
 	parallel(t)
 	m := newMeshOf(t, testbed.Options{

@@ -68,6 +68,7 @@ func (m *mesh) wantFlowsFrom(cluster string, nodes ...string) {
 // East and north have node credentials, and west shares them.
 func TestPeeringWithNodeCredentials(t *testing.T) {
 	testenv.Release(t, testenv.Mesh)
+	testenv.Measures(t)
 	t.Parallel()
 	m := newUnconnectedWith(t, testbed.Options{Clusters: []string{"east", "west", "north"}, NodeCredentials: true, SharedCredentials: []string{"west"}})
 	out, code := run(t, m.bed, "east/node1", "clustermesh", "token", "create", "--socket", m.bed.Internals().Path("east", "node1", "agent.sock"))

@@ -112,6 +112,7 @@ func (m *mesh) connect(to, cluster string) time.Duration {
 // cluster learns of the second through the first.
 func TestJoin(t *testing.T) {
 	testenv.Default(t)
+	testenv.Measures(t)
 	t.Parallel()
 	m := newUnconnected(t, 2, "west", "east", "north")
 	m.shop = "http://" + m.serviceIP("east") + "/"
@@ -229,6 +230,7 @@ func (m *mesh) troubleshoot(cluster, peer string) (verdict string) {
 // with the race detector.
 func TestStatusNeverLies(t *testing.T) {
 	testenv.Release(t, testenv.Mesh)
+	testenv.Measures(t)
 	t.Parallel()
 	testenv.Bed(t)
 	m := newUnconnectedOf(t, racingBinary(t), 1, "west", "east")
@@ -340,6 +342,7 @@ func (m *mesh) wantNoRaces() {
 // learns of the disconnect and has no access.
 func TestPeerGoneForGood(t *testing.T) {
 	testenv.Release(t, testenv.Mesh)
+	testenv.Measures(t)
 	testenv.Tools(t, "ip")
 	t.Parallel()
 	m := newUnconnected(t, 1, "west", "east")
@@ -435,6 +438,7 @@ func (m *mesh) programmedState(cluster string) (all []string) {
 // within a cluster.
 func TestJoinAndLeaveAgainAndAgain(t *testing.T) {
 	testenv.Release(t, testenv.Mesh)
+	testenv.Measures(t)
 	testenv.Tools(t, "ip")
 	t.Parallel()
 	rounds := 3

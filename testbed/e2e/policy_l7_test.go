@@ -196,6 +196,7 @@ func (p *party) lookUp(network string, server netip.Addr, name string) (string, 
 
 func TestPoliciesOfNames(t *testing.T) {
 	testenv.Merge(t, testenv.Policy)
+	testenv.Measures(t)
 	t.Parallel()
 	b := newPolicyBed(t, testbed.Options{Nodes: 1})
 	app := b.party("east/default/app", "node1")

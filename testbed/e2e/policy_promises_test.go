@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"causeway/datapath"
+	"causeway/internal/dev/testenv"
 	"causeway/policy"
 	"causeway/testbed"
 	"causeway/testbed/internal/benchgate"
@@ -23,6 +24,7 @@ import (
 
 // From the request that kubectl sends until the kernels of three clusters have a shared policy.
 func TestPolicyPropagation(t *testing.T) {
+	testenv.Measures(t)
 	b := newPolicyBed(t, testbed.Options{Clusters: []string{"east", "west", "north"}, Kubernetes: true, Ephemeral: true})
 	k := &kube{T: t, bed: b.bed}
 	clusters := mustState(t, b.bed).Clusters
@@ -69,6 +71,7 @@ func TestPolicyPropagation(t *testing.T) {
 
 // Alternates between requests under HTTP rules and requests to an L7 Service.
 func TestPolicyCostOfRequests(t *testing.T) {
+	testenv.Measures(t)
 	b := newPolicyBed(t, testbed.Options{Clusters: []string{"east"}, Nodes: 1})
 	shop := b.web(b.party("east/default/shop", "node1", "sells=yes"))
 	free := b.party("east/default/free", "node1")

@@ -330,6 +330,7 @@ func keepTrying(stop <-chan struct{}, allowed, denied, to *party) error {
 // Pods whose first process sends at once, each with an identity that is new.
 func TestPoliciesOfNewPods(t *testing.T) {
 	testenv.Release(t, testenv.Policy)
+	testenv.Measures(t)
 	t.Parallel()
 	b := newPolicyBed(t, testbed.Options{Nodes: 1})
 	sink := b.party("west/default/sink", "node1")

@@ -36,6 +36,8 @@ func parallel(t *testing.T) {
 // logTarget logs a figure and its target, on a line that the runner collects.
 func logTarget(t *testing.T, what, claimed, measured string, kept bool) {
 	t.Helper()
+	testenv.CheckMeasures(t)
+
 	verdict := "kept"
 	if !kept {
 		verdict = "MISSED"

@@ -19,6 +19,7 @@ import (
 // TestPromises measures the figures in README.md and docs/use/performance.md
 // with the CLI and the benchmarks.
 func TestPromises(t *testing.T) {
+	testenv.Measures(t)
 	testenv.Bed(t)
 	program, err := realBinary()
 	if err != nil {

@@ -135,6 +135,7 @@ func (m *mesh) servers(from *testbed.PodStatus, address netip.Addr) (by []string
 // Three clusters with the same CIDRs. West and north do not encrypt between them.
 func TestSameRanges(t *testing.T) {
 	testenv.Default(t)
+	testenv.Measures(t)
 	testenv.Tools(t, "curl")
 	t.Parallel()
 	clusters := []string{"east", "west", "north"}
@@ -201,6 +202,7 @@ func (m *mesh) setCIDRs(cluster, pods string, nodes map[string]string) {
 // that its tunnel addresses collide. Then they are connected.
 func TestRangesOfAThirdCluster(t *testing.T) {
 	testenv.Release(t, testenv.Mesh)
+	testenv.Measures(t)
 	testenv.Tools(t, "curl")
 	t.Parallel()
 	m := apart(t, 1, "east", "west", "north")

@@ -38,6 +38,7 @@ type speed struct{ gbits, machineCPU, relayCPU float64 }
 // encrypted path, in interleaved rounds.
 func TestTransitSpeed(t *testing.T) {
 	testenv.Release(t, testenv.Mesh)
+	testenv.Measures(t)
 	direct := sameRanges(t, testbed.Options{})
 	east := direct.server("east", "node1", "shop")
 	west := direct.server("west", "node1", "shop")

@@ -205,6 +205,7 @@ func (m *mesh) inject(err error) {
 // Every transit node loses power in turn, so the one in use is among them.
 func TestTransitNodeKill(t *testing.T) {
 	testenv.Release(t, testenv.Mesh)
+	testenv.Measures(t)
 	parallel(t)
 	for _, transport := range []string{transit.UDP, transit.TCP} {
 		t.Run(transport, func(t *testing.T) {
@@ -284,6 +285,7 @@ func TestTransitNodesSeeNoPlaintext(t *testing.T) {
 
 func TestTransitHeals(t *testing.T) {
 	testenv.Release(t, testenv.Mesh)
+	testenv.Measures(t)
 	parallel(t)
 	r := newRelayed(t, testbed.Options{})
 	ctx := t.Context()

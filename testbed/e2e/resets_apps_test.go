@@ -27,6 +27,7 @@ import (
 // death of a node or cluster, and reconnect to the survivor. They prefer west.
 func TestApplicationsFailOver(t *testing.T) {
 	testenv.Release(t, testenv.Mesh)
+	testenv.Measures(t)
 	testenv.Tools(t, "bash", "ss", "setpriv", "psql", "pg_ctlcluster", "redis-cli", "redis-server")
 	t.Parallel()
 	m := &mesh{T: t, bed: mustUp(t, testbed.Options{})}

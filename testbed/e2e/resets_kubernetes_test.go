@@ -35,6 +35,7 @@ const resetBackend = `{apiVersion: v1, kind: Pod, metadata: {name: db, namespace
 // test-bed, so it is not parallel.
 func TestKubernetesOpenConnections(t *testing.T) {
 	testenv.Release(t, testenv.Kubernetes)
+	testenv.Measures(t)
 	k := kubernetesBed(t)
 	m := &mesh{T: t, bed: k.bed}
 	k.apply("east", resetServices)

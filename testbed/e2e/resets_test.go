@@ -15,6 +15,7 @@ import (
 // clusters' CIDRs overlap, so the backend has an alias.
 func TestOpenConnectionsAreReset(t *testing.T) {
 	testenv.Release(t, testenv.Mesh)
+	testenv.Measures(t)
 	testenv.Tools(t, "bash", "ss")
 	t.Parallel()
 	const timeout = 3 * time.Second
@@ -66,6 +67,7 @@ func (m *mesh) gatewayToL4() netip.AddrPort {
 
 func TestResetsSurviveFaults(t *testing.T) {
 	testenv.Release(t, testenv.Mesh)
+	testenv.Measures(t)
 	testenv.Tools(t, "bash", "ss")
 	t.Parallel()
 	const timeout = 10 * time.Second
@@ -114,6 +116,7 @@ func TestResetsSurviveFaults(t *testing.T) {
 // Pods have addresses of the nodes' subnet, and another plugin connects them.
 func TestResetsInChainedMode(t *testing.T) {
 	testenv.Release(t, testenv.Mesh)
+	testenv.Measures(t)
 	testenv.Tools(t, "bash")
 	t.Parallel()
 	const timeout = 3 * time.Second
@@ -132,6 +135,7 @@ func TestResetsInChainedMode(t *testing.T) {
 // Gossip no longer watches such a node, and in chained mode no routine probe goes to it.
 func TestIdleConnectionsToADrainedNodeAreReset(t *testing.T) {
 	testenv.Release(t, testenv.Mesh)
+	testenv.Measures(t)
 	testenv.Tools(t, "bash")
 	parallel(t)
 

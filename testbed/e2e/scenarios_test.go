@@ -22,18 +22,21 @@ var soaking = os.Getenv("CAUSEWAY_SOAK") == "1"
 // with the same setup share a test-bed while it stays healthy.
 func TestScenarios(t *testing.T) {
 	testenv.Release(t, testenv.Scenarios)
+	testenv.Measures(t)
 	runScenarios(t, scenarioFiles(t))
 }
 
 // The default tier's sample of the scenarios.
 func TestNodeFailover(t *testing.T) {
 	testenv.Default(t)
+	testenv.Measures(t)
 	runScenarios(t, slices.DeleteFunc(scenarioFiles(t), func(s *testbed.Scenario) bool { return s.Name != "node-kill.txt" }))
 }
 
 // Failures are detected as quickly with overlapping CIDRs.
 func TestScenariosWithSameRanges(t *testing.T) {
 	testenv.Release(t, testenv.Scenarios)
+	testenv.Measures(t)
 	files := slices.DeleteFunc(scenarioFiles(t), func(s *testbed.Scenario) bool {
 		return !slices.Contains([]string{"node-kill.txt", "cluster-kill.txt", "agent-kill.txt", "kvstore-kill.txt", "partition-two-way.txt"}, s.Name)
 	})
@@ -46,6 +49,7 @@ func TestScenariosWithSameRanges(t *testing.T) {
 // The bounds hold over transit too, where the node that dies is a transit node.
 func TestScenariosOverTransit(t *testing.T) {
 	testenv.Release(t, testenv.Scenarios)
+	testenv.Measures(t)
 	testenv.Tools(t, "nft", "haproxy")
 	files := slices.DeleteFunc(scenarioFiles(t), func(s *testbed.Scenario) bool {
 		return !slices.Contains([]string{"node-kill.txt", "cluster-kill.txt", "agent-kill.txt"}, s.Name)

@@ -22,6 +22,7 @@ import (
 // of all keys and the death of a cluster. It needs all CPUs.
 func TestTenClusters(t *testing.T) {
 	testenv.Release(t, testenv.Upgrade)
+	testenv.Measures(t)
 	current, err := realBinary()
 	if err != nil {
 		t.Fatal(err)
@@ -151,6 +152,7 @@ func (m *wideMesh) judgeDeath(dead string, killed time.Time, results []wideReque
 // CAUSEWAY_FOOTPRINT_BINARY names another build to measure.
 func TestIdleCPUOfTenClusters(t *testing.T) {
 	testenv.Release(t, testenv.Upgrade)
+	testenv.Measures(t)
 	o := testbed.Options{DefaultRuntime: true, Binary: os.Getenv("CAUSEWAY_FOOTPRINT_BINARY")}
 	meshes := []*wideMesh{newWideMesh(t, 10, false, o), newWideMesh(t, 2, false, o)}
 	for _, m := range meshes {

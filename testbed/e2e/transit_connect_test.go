@@ -109,6 +109,7 @@ func (m *mesh) wantUnprivilegedTransit(cluster, node string) {
 // The clusters have the same node, pod and Service addresses, and west only dials out.
 func TestConnectThroughTransit(t *testing.T) {
 	testenv.Default(t)
+	testenv.Measures(t)
 	t.Parallel()
 	m := behindNAT(t, westDialsEast(testbed.Options{Nodes: 2}))
 	east := m.server("east", "node1", "shop")
@@ -191,6 +192,7 @@ func TestTransitWithNodeCredentials(t *testing.T) {
 // Nothing is exposed, and then the only exposed port is unreachable.
 func TestConnectSaysWhatToExpose(t *testing.T) {
 	testenv.Release(t, testenv.Mesh)
+	testenv.Measures(t)
 	testenv.Tools(t, "nft", "haproxy")
 	t.Parallel()
 	m := sameRanges(t, westDialsEast(testbed.Options{Clusters: []string{"east", "west", "north"}}))

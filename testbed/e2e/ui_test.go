@@ -55,6 +55,7 @@ func startUI(t *testing.T, args ...string) (url string, stop func()) {
 // second UI that queries only one agent.
 func TestUI(t *testing.T) {
 	testenv.Release(t, testenv.Flows)
+	testenv.Measures(t)
 	testenv.Bed(t)
 	testenv.Tools(t, "chromium")
 	dir := dirs.New(t)

@@ -17,6 +17,7 @@ import (
 // if it is blocked, and recover with the network.
 func TestBrokenPairsAreNamed(t *testing.T) {
 	testenv.Release(t, testenv.Distance)
+	testenv.Measures(t)
 	t.Parallel()
 	b := diagnosisBed{newMeshOf(t, testbed.Options{Nodes: 4})}
 	b.awaitHealthy()

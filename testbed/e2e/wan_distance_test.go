@@ -63,6 +63,7 @@ func TestConnectivityAtADistance(t *testing.T) {
 
 func TestScenariosAtADistance(t *testing.T) {
 	testenv.Release(t, testenv.Distance)
+	testenv.Measures(t)
 	eachDistance(t, func(t *testing.T, d testbed.Distance, transit bool) {
 		files := slices.DeleteFunc(scenarioFiles(t), func(s *testbed.Scenario) bool {
 			return s.Name != "node-kill.txt" && s.Name != "cluster-kill.txt"

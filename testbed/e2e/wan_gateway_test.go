@@ -32,6 +32,7 @@ func newGatewayBed(t *testing.T, o testbed.Options) (b announceBed, vip netip.Ad
 
 func TestFirstGatewayWorksAtOnce(t *testing.T) {
 	testenv.Release(t, testenv.Distance)
+	testenv.Measures(t)
 	parallel(t)
 	b, vip := newGatewayBed(t, testbed.Options{Clusters: []string{"east"}, Nodes: 1})
 	applied := time.Now()

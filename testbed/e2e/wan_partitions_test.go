@@ -15,6 +15,7 @@ import (
 // Gossip sees nothing wrong here: only one node's tunnel to another is blocked.
 func TestNodeFailsOverOnItsOwn(t *testing.T) {
 	testenv.Release(t, testenv.Mesh)
+	testenv.Measures(t)
 	t.Parallel()
 	const client = "east/node1"
 	b := newOutageBed(&mesh{T: t, bed: mustUp(t, testbed.Options{})}, client)
@@ -31,6 +32,7 @@ func TestNodeFailsOverOnItsOwn(t *testing.T) {
 
 func TestPartialPartitionInEachMode(t *testing.T) {
 	testenv.Release(t, testenv.Distance)
+	testenv.Measures(t)
 	testenv.Tools(t, "nft")
 	parallel(t)
 	const client, between = "east/node1", identity.EncryptInterCluster
@@ -82,6 +84,7 @@ func (b *outageBed) wantFailover(client, lost string, all []testbed.Partition, d
 
 func TestPartialPartitions(t *testing.T) {
 	testenv.Release(t, testenv.Distance)
+	testenv.Measures(t)
 	// Not parallel: this many nodes under traffic need a CPU of their own.
 	b := newOutageBed(&mesh{T: t, bed: mustUp(t, testbed.Options{Nodes: 4})}, "east/node1", "east/node2",
 		"east/node3", "east/node4")

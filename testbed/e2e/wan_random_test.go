@@ -18,6 +18,7 @@ import (
 // and status see with an oracle. CAUSEWAY_SEED and CAUSEWAY_ROUNDS change a run.
 func TestRandomOutages(t *testing.T) {
 	testenv.Release(t, testenv.Distance)
+	testenv.Measures(t)
 	// Not parallel: this many nodes under traffic need a CPU of their own.
 	seed := rand.Uint64N(1e9)
 	if os.Getenv(seedVariable) != "random" {

@@ -19,6 +19,7 @@ import (
 // nodes, and from the whole peer.
 func TestRestartWithoutAPeersEtcd(t *testing.T) {
 	testenv.Release(t, testenv.Distance)
+	testenv.Measures(t)
 	t.Parallel()
 	b := restartBed{newMeshOf(t, testbed.Options{Nodes: 3})}
 	b.dbServer("west", "node3")

@@ -101,6 +101,7 @@ func (r *relayed) wantTransport(transport string, length time.Duration) {
 
 func TestTransitAvoidsLossyUDP(t *testing.T) {
 	testenv.Release(t, testenv.Distance)
+	testenv.Measures(t)
 	parallel(t)
 	r := newRelayed(t, testbed.Options{Distance: testbed.Distance{RTT: transitRTT}})
 	r.waitRedundant(transit.UDP)
@@ -120,6 +121,7 @@ func TestTransitAvoidsLossyUDP(t *testing.T) {
 
 func TestTransitAvoidsPolicedUDP(t *testing.T) {
 	testenv.Release(t, testenv.Distance)
+	testenv.Measures(t)
 	parallel(t)
 	r := newRelayed(t, testbed.Options{Distance: testbed.Distance{RTT: transitRTT, Rate: 50 * testbed.Mbit}})
 	r.waitRedundant(transit.UDP)

@@ -73,6 +73,7 @@ type wholeRun struct {
 // time, each with its own Service.
 func TestFailoverByWholeResponses(t *testing.T) {
 	testenv.Release(t, testenv.L7)
+	testenv.Measures(t)
 	b := newBrokenBed(t)
 	b.inject(b.bed.Delay(t.Context(), "east", "west", testbed.Distance{RTT: 80 * time.Millisecond}))
 

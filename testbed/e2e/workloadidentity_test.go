@@ -138,6 +138,7 @@ func (p spiffePair) wantOnlyOwnBundles() {
 
 func TestWorkloadIdentity(t *testing.T) {
 	testenv.Release(t, testenv.Mesh)
+	testenv.Measures(t)
 	parallel(t)
 	// The Kubernetes test covers IPv4 nodes.
 	m := &mesh{T: t, bed: mustUp(t, testbed.Options{Nodes: 1, Underlay: testbed.UnderlayIPv6, Unconnected: true, WorkloadIdentity: true, SVIDTTL: svidTTL})}

@@ -37,7 +37,7 @@ var watched = map[string][]string{
 	"upgrade": {
 		"identity", "observe/api", "datapath/bpf", "k8s/install", "k8s/rollback", "internal/version", "internal/annotations",
 	},
-	"testbed":      {"testbed", "internal/dev/testenv", "internal/dev/cmd/runtests", "internal/dev/cmd/task", "internal/dev/cmd/restyle"},
+	"testbed":      {"testbed", "internal/dev"},
 	"large":        {"kvstore", "k8s", "clustermesh/gossip", "clustermesh/table", "internal/packed", "tunnel/tun"},
 	"kubernetes":   {"k8s", "agent/internal/pods", "agent/internal/services", "internal/cilium", "observe/diagnose/connectivity"},
 	"controlplane": {"k8s"},
@@ -82,29 +82,33 @@ var watched = map[string][]string{
 
 // affectedAreas returns the areas whose watched directories, imports or own tests
 // include one of the files.
-func affectedAreas(tree *sources, tests []test, files []string) []string {
+func affectedAreas(dependencies map[string][]string, tests []test, files []string) []string {
 	return filter(areaNames(), func(area string) bool {
-		return watched[area] != nil && slices.ContainsFunc(files, watcher(tree, tests, area))
+		return watched[area] != nil && slices.ContainsFunc(files, watcher(dependencies, tests, area))
 	})
 }
 
 // watcher returns a function that reports whether an area watches a file.
-func watcher(tree *sources, tests []test, area string) func(file string) bool {
+func watcher(dependencies map[string][]string, tests []test, area string) func(file string) bool {
 	listed := func(file string) bool {
 		return slices.ContainsFunc(watched[area], func(dir string) bool { return strings.HasPrefix(file, dir+"/") })
 	}
 	imported := map[string]bool{}
-	for dir := range tree.byDir {
-		if listed(dir + "/") {
-			tree.addImported(imported, dir)
+	for pkg, all := range dependencies {
+		if !listed(strings.TrimPrefix(pkg, "causeway/") + "/") {
+			continue
+		}
+		for _, dependency := range all {
+			imported[dependency] = true
 		}
 	}
+
 	own := filter(tests, func(t test) bool { return t.tier == testenv.TierRelease && string(t.area) == area })
 	return func(file string) bool {
 		if strings.HasSuffix(file, "_test.go") {
 			return listed(file) || slices.ContainsFunc(own, func(t test) bool { return t.file == file })
 		}
-		return listed(file) || imported[path.Dir(file)] || file == "go.mod"
+		return listed(file) || imported["causeway/"+path.Dir(file)] || file == "go.mod"
 	}
 }
 
@@ -116,16 +120,34 @@ func changedFiles(base string) ([]string, error) {
 			base = "main"
 		}
 	}
-	return filesChangedSince(base)
-}
 
-func filesChangedSince(base string) ([]string, error) {
 	changed, err := output("git", "-c", "core.quotePath=false", "diff", "--name-only", "--merge-base", base)
 	if err != nil {
 		return nil, err
 	}
 	added, err := output("git", "-c", "core.quotePath=false", "ls-files", "--others", "--exclude-standard")
 	return strings.FieldsFunc(changed+"\n"+added, func(r rune) bool { return r == '\n' }), err
+}
+
+// These templates of go list select what listPackages returns for a package.
+const (
+	allDependencies = `{{join .Deps " "}}`
+	directImports   = `{{join .Imports " "}} {{join .TestImports " "}} {{join .XTestImports " "}}`
+)
+
+// listPackages maps each package of the module to the import paths that a template prints.
+func listPackages(template string) (map[string][]string, error) {
+	listing, err := output("go", "list", "-e", "-f", "{{.ImportPath}} "+template, "work")
+	if err != nil {
+		return nil, err
+	}
+
+	paths := map[string][]string{}
+	for line := range strings.Lines(listing) {
+		fields := strings.Fields(line)
+		paths[fields[0]] = fields[1:]
+	}
+	return paths, nil
 }
 
 // fewImporters is how many importers of a change a quick run compiles.
@@ -136,16 +158,11 @@ func quickSteps(base string, allImporters bool) ([]step, error) {
 	if err != nil {
 		return nil, err
 	}
-	listing, err := output("go", "list", "-f",
-		`{{.ImportPath}} {{join .Imports " "}} {{join .TestImports " "}} {{join .XTestImports " "}}`, "./...")
+	imports, err := listPackages(directImports)
 	if err != nil {
 		return nil, err
 	}
-	imports := map[string][]string{}
-	for line := range strings.Lines(listing) {
-		fields := strings.Fields(line)
-		imports[fields[0]] = fields[1:]
-	}
+
 	changed, importers := affectedPackages(files, imports)
 	if len(changed) == 0 {
 		fmt.Println("nothing has changed")

@@ -24,9 +24,8 @@ type runner struct {
 	report    report
 }
 
-// execute runs all steps, also after one has failed, and prints the report. It
-// calls finished, unless nil, for each step that was not interrupted.
-func execute(ctx context.Context, steps []step, finished func(step, stepResult) error) (err error) {
+// execute runs all steps, also after one has failed, and prints the report.
+func execute(ctx context.Context, steps []step) (err error) {
 	var r runner
 	var finish func(failed bool)
 	if r.results, finish, err = resultsDirectory(); err != nil {
@@ -44,7 +43,6 @@ func execute(ctx context.Context, steps []step, finished func(step, stepResult) 
 	for i, s := range steps {
 		fmt.Printf("=== [%d/%d] %s\n", i+1, len(steps), s.name)
 		began := time.Now()
-		before := r.report
 		err := r.run(ctx, s)
 		if err != nil {
 			failures = append(failures, fmt.Errorf("%s: %w", s.name, err))
@@ -54,15 +52,9 @@ func execute(ctx context.Context, steps []step, finished func(step, stepResult) 
 		}
 		stepFailed = stepFailed || err != nil
 
-		took := time.Since(began).Round(time.Second).Seconds()
-		fmt.Printf("--- %s: %.0f s\n", s.name, took)
-		if finished != nil {
-			failures = append(failures, finished(s, stepResult{
-				Name: s.name, Passed: err == nil, Seconds: took, Skipped: r.report.lacking - before.lacking,
-				Missed: missedTargets(r.report.promises[len(before.promises):]),
-			}))
-		}
+		fmt.Printf("--- %s: %.0f s\n", s.name, time.Since(began).Seconds())
 	}
+
 	r.report.print(os.Stdout)
 	if testenv.InCI() && len(r.report.unmet) > 0 {
 		failures = append(failures, errors.New("with CI=true, tests may be skipped only for their tier, a kernel feature or the race detector"))
@@ -108,10 +100,6 @@ func buildGotestsum() (path string, err error) {
 func (r *runner) run(ctx context.Context, s step) error {
 	if s.task != "" {
 		return command(ctx, "go", "tool", "task", s.task).Run()
-	}
-	if s.delegates && len(s.tests) == 0 {
-		fmt.Println("the area promises runs all of these tests")
-		return nil
 	}
 	events := filepath.Join(r.results, strings.Join(words.FindAllString(s.name, 8), "-")+".json")
 	timeout := "-timeout=1h"

@@ -15,18 +15,15 @@ import (
 
 // A test is a test or fuzz function, as its source declares it.
 type test struct {
-	module string // directory of its go.mod
-	dir    string // from the root of the repository
-	file   string
-	name   string
-	tag    string       // build constraint of its file, unless Linux satisfies it
-	tier   testenv.Tier // empty without a declaration
-	area   testenv.Area
-	noRace bool // it calls testenv.WithoutRace
-	// measures is set for an end-to-end test that checks a performance target.
-	measures bool
-	// readsDocs is set for an end-to-end test that uses a page of the docs.
-	readsDocs bool
+	module   string // directory of its go.mod
+	dir      string // from the root of the repository
+	file     string
+	name     string
+	tag      string       // build constraint of its file, unless Linux satisfies it
+	tier     testenv.Tier // empty without a declaration
+	area     testenv.Area
+	noRace   bool // it calls testenv.WithoutRace
+	measures bool // it calls testenv.Measures
 }
 
 // gatewaySuite's test is a program that tests in testbed/e2e run.
@@ -47,27 +44,7 @@ func inventory(root fs.FS) (tests []test, err error) {
 		tests = append(tests, found...)
 		return err
 	})
-	if err != nil {
-		return nil, err
-	}
-	return tests, classifyEndToEnd(root, tests)
-}
-
-// classifyEndToEnd sets the fields that depend on a test's helpers.
-func classifyEndToEnd(root fs.FS, tests []test) error {
-	graph, err := newCallGraph(root, e2e)
-	if err != nil {
-		return err
-	}
-	measuring := graph.reaching(func(literal string) bool { return strings.HasPrefix(literal, `"PROMISE\t`) })
-	reading := graph.reaching(docsPath.MatchString)
-	for i, t := range tests {
-		if t.dir == e2e {
-			tests[i].measures = measuring[t.name]
-			tests[i].readsDocs = reading[t.name]
-		}
-	}
-	return nil
+	return tests, err
 }
 
 func testsIn(root fs.FS, name string) (tests []test, err error) {
@@ -92,8 +69,12 @@ func testsIn(root fs.FS, name string) (tests []test, err error) {
 		}
 		t := test{module: module, dir: path.Dir(name), file: name, name: fn.Name.Name, tag: tag}
 		for _, statement := range fn.Body.List {
-			if s, ok := statement.(*ast.ExprStmt); ok && isTest(fn) && exemptsFromRace(s.X) {
+			if s, ok := statement.(*ast.ExprStmt); ok && isTest(fn) && calls(s.X, "withoutrace") {
 				t.noRace = true
+				continue
+			}
+			if s, ok := statement.(*ast.ExprStmt); ok && isTest(fn) && calls(s.X, "measures") {
+				t.measures = true
 				continue
 			}
 			if s, ok := statement.(*ast.ExprStmt); ok && isTest(fn) && t.tier == "" {
@@ -104,8 +85,8 @@ func testsIn(root fs.FS, name string) (tests []test, err error) {
 			}
 			// No step would select the code behind such a declaration.
 			for node := range ast.Preorder(statement) {
-				if _, area := declaration(node); area != "" || exemptsFromRace(node) {
-					return nil, fmt.Errorf("%s: %s: call testenv.Merge, Release or WithoutRace once, at the start of a top-level test", name, t.name)
+				if _, area := declaration(node); area != "" || calls(node, "withoutrace") || calls(node, "measures") {
+					return nil, fmt.Errorf("%s: %s: call testenv.Merge, Release, Measures or WithoutRace once, at the start of a top-level test", name, t.name)
 				}
 			}
 		}
@@ -136,9 +117,10 @@ func declaration(node ast.Node) (testenv.Tier, testenv.Area) {
 	return "", ""
 }
 
-func exemptsFromRace(node ast.Node) bool {
+// calls reports whether a node calls the function of testenv that has this name in lower case.
+func calls(node ast.Node, name string) bool {
 	call, ok := node.(*ast.CallExpr)
-	return ok && testenvName(call.Fun) == "withoutrace"
+	return ok && testenvName(call.Fun) == name
 }
 
 // testenvName returns "store" for the expression testenv.Store.

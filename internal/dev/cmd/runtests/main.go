@@ -4,8 +4,7 @@
 //	runtests core [go test arguments]
 //	runtests default [go test arguments]
 //	runtests merge
-//	runtests release [-base REVISION] [-again] [AREA[,AREA]...]
-//	runtests results
+//	runtests release [-base REVISION] [AREA[,AREA]...]
 //	runtests quick [-base REVISION] [-importers few|all]
 //	runtests promises
 //	runtests fuzz [-time DURATION] [-run REGEXP]
@@ -24,7 +23,6 @@ import (
 	"os"
 	"os/signal"
 	"slices"
-	"strings"
 	"syscall"
 	"text/tabwriter"
 )
@@ -39,7 +37,7 @@ func main() {
 	}
 }
 
-var errUsage = errors.New("usage: runtests core|default|merge|release|results|quick|promises|fuzz|list")
+var errUsage = errors.New("usage: runtests core|default|merge|release|quick|promises|fuzz|list")
 
 func run(ctx context.Context, args []string) error {
 	if len(args) == 0 {
@@ -56,73 +54,12 @@ func run(ctx context.Context, args []string) error {
 		return fuzz(ctx, tests, args[1:])
 	case "release":
 		return release(ctx, tests, args[1:])
-	case "results":
-		return results(tests)
 	}
 	steps, err := choose(tests, args[0], args[1:])
 	if err != nil || len(steps) == 0 {
 		return err
 	}
-	return execute(ctx, steps, nil)
-}
-
-func release(ctx context.Context, tests []test, args []string) error {
-	flags := flag.NewFlagSet("release", flag.ContinueOnError)
-	base := baseFlag(flags)
-	again := flags.Bool("again", false, "repeat the steps that have passed with the same inputs")
-	if err := flags.Parse(args); err != nil {
-		return err
-	}
-	tree, err := currentSources()
-	if err != nil {
-		return err
-	}
-	names := strings.Fields(strings.ReplaceAll(strings.Join(flags.Args(), " "), ",", " "))
-	switch {
-	case len(names) == 0:
-		names = areaNames()
-	case slices.Equal(names, []string{"changed"}):
-		files, err := changedFiles(*base)
-		if err != nil {
-			return err
-		}
-		names = affectedAreas(tree, tests, files)
-		fmt.Println("affected areas:", names)
-	}
-	steps, err := releaseSteps(tests, names)
-	if err != nil || len(steps) == 0 {
-		return err
-	}
-	return withRecord(func(r *record, commit string) error {
-		return resume(ctx, os.Stdout, r, commit, measureOnce(withInputs(tree, steps)), *again, execute)
-	})
-}
-
-func results(tests []test) error {
-	tree, err := currentSources()
-	if err != nil {
-		return err
-	}
-	steps, err := releaseSteps(tests, areaNames())
-	if err != nil {
-		return err
-	}
-	return withRecord(func(r *record, _ string) error {
-		r.print(os.Stdout, measureOnce(withInputs(tree, steps)))
-		return nil
-	})
-}
-
-func withRecord(f func(r *record, commit string) error) error {
-	commit, err := currentSource()
-	if err != nil {
-		return err
-	}
-	r, err := loadRecord(recordFile)
-	if err != nil {
-		return err
-	}
-	return f(r, commit)
+	return execute(ctx, steps)
 }
 
 func baseFlag(flags *flag.FlagSet) *string {

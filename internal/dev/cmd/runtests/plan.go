@@ -24,9 +24,6 @@ type step struct {
 	cached bool   // Go may reuse the results of unchanged packages
 	area   string // of the release tier
 	task   string // run instead of go test
-	inputs string // of a release step; see sources.inputs
-	// delegates means that the area promises runs the tests that check targets.
-	delegates bool
 	// tests must all report a result, or the step fails.
 	tests []test
 }

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 	"testing/fstest"
+
+	"causeway/internal/dev/testenv"
 )
 
 func TestEveryTestBelongsToATier(t *testing.T) {
@@ -48,20 +50,48 @@ func TestSlowTestsMeetTheRaceDetectorOnlyInTheReleaseTier(t *testing.T) {
 	}
 }
 
-func TestMeasuringTestsAreDerived(t *testing.T) {
+func TestMeasuredTestRunsOnce(t *testing.T) {
 	all, err := inventory(fstest.MapFS{e2e + "/a_test.go": {Data: []byte(`package e2e
-		import "testing"
-		type timed struct{ *testing.T }
-		type untimed struct{ *testing.T }
-		var table = []func(timed){timed.check}
-		func promise(t *testing.T) { t.Log("PROMISE\t") }
-		func (b timed) check() { promise(b.T) }
-		func (b untimed) check() { b.check() }
-		func TestSubtest(t *testing.T) { t.Run("", func(t *testing.T) { timed{t}.check() }) }
-		func TestTable(t *testing.T) { table[0](timed{t}) }
-		func TestSameMethodName(t *testing.T) { untimed{t}.check() }`)}})
-	if args := promisesStep("", all, holdPromises).args; err != nil || !slices.Contains(args, "-run=^(TestSubtest|TestTable)$") {
-		t.Errorf("got %q, %v", args, err)
+		func TestPlain(t *T) { testenv.Release(t, testenv.Mesh) }
+		func TestTimed(t *T) { testenv.Release(t, testenv.Mesh); testenv.Measures(t) }
+		func TestAlone(t *T) { testenv.Release(t, testenv.L7); testenv.Measures(t) }`)}})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	for areas, want := range map[string]string{
+		"mesh":          "-run=^(TestPlain|TestTimed)$",
+		"mesh promises": "-run=^(TestPlain)$ -run=^(TestTimed|TestAlone)$",
+		"l7 promises":   "-run=^(TestTimed|TestAlone)$",
+	} {
+		steps, err := releaseSteps(all, strings.Fields(areas))
+		var selections []string
+		for _, s := range measureOnce(steps) {
+			selections = append(selections, filter(s.args, func(a string) bool { return strings.HasPrefix(a, "-run=") })...)
+		}
+		if got := strings.Join(selections, " "); err != nil || got != want {
+			t.Errorf("%s: got %q (%v), want %q", areas, got, err, want)
+		}
+	}
+}
+
+func TestAreasWatchTheirImportsAndTests(t *testing.T) {
+	dependencies := map[string][]string{"causeway/kvstore": {"causeway/internal/low"}}
+	tests := []test{{file: e2e + "/a_test.go", tier: testenv.TierRelease, area: testenv.L7}}
+	for _, c := range []struct {
+		file, area string
+		want       bool
+	}{
+		{"internal/low/a.go", "large", true},
+		{"internal/low/a_test.go", "large", false},
+		{"observe/ui/a.go", "large", false},
+		{e2e + "/a_test.go", "l7", true},
+		{e2e + "/b_test.go", "l7", false},
+		{"agent/internal/pathcheck/a.go", "scenarios", true},
+	} {
+		if got := affectedAreas(dependencies, tests, []string{c.file}); slices.Contains(got, c.area) != c.want {
+			t.Errorf("%+v: got %q", c, got)
+		}
 	}
 }
 
@@ -82,9 +112,13 @@ func TestEveryPackageBelongsToAnArea(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	tree := readSources(root, files)
+	dependencies, err := listPackages(allDependencies)
+	if err != nil {
+		t.Fatal(err)
+	}
+
 	for area := range watched {
-		files = slices.DeleteFunc(files, watcher(tree, nil, area))
+		files = slices.DeleteFunc(files, watcher(dependencies, nil, area))
 	}
 	for _, file := range files {
 		if !strings.HasSuffix(file, "_test.go") {
@@ -135,6 +169,7 @@ func TestPlacement(t *testing.T) {
 		{"lb", "", "TestA", "testenv.Release(t, testenv.Other)", ""},
 		{"nested", "", "TestA", "", ""},
 		{"lb", "", "helper", release, "error"},
+		{e2e, "", "helper", "testenv.Measures(t)", "error"},
 		{"lb", "", "helper", `testenv.WithoutRace(t, "slow")`, "error"},
 		{"lb", "", "TestA", `t.Run("", func(t *T) {` + release + `})`, "error"},
 	} {
@@ -161,7 +196,7 @@ func TestUnknownAreaIsRejected(t *testing.T) {
 
 func TestAffected(t *testing.T) {
 	files := []string{"datapath/bpf/lib/drops.h", "deploy/helm/Chart.yaml"}
-	if got, want := affectedAreas(&sources{}, nil, files), []string{"datapath", "policy", "upgrade", "install", "migrate", "flows", "matrix", "nodes", "clsact"}; !slices.Equal(got, want) {
+	if got, want := affectedAreas(nil, nil, files), []string{"datapath", "policy", "upgrade", "install", "migrate", "flows", "matrix", "nodes", "clsact"}; !slices.Equal(got, want) {
 		t.Errorf("areas %q, want %q", got, want)
 	}
 	changed, importers := affectedPackages(files, map[string][]string{

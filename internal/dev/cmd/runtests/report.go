@@ -25,7 +25,6 @@ type event struct {
 // A report sums up the results of all steps.
 type report struct {
 	passed, failed, skipped int
-	lacking                 int // of those skipped, the ones in unmet
 	// Skipped tests by reason. Those in unmet fail a CI run.
 	unmet, excused map[string][]string
 	slow           []event
@@ -89,8 +88,6 @@ func (r *report) skip(name, reason string) {
 	group := &r.unmet
 	if strings.HasPrefix(reason, testenv.SkipKernel) || strings.HasPrefix(reason, testenv.SkipRace) {
 		group = &r.excused
-	} else {
-		r.lacking++
 	}
 	if *group == nil {
 		*group = map[string][]string{}
