@@ -140,6 +140,17 @@ func TestTasksInDocsExist(t *testing.T) {
 	for _, m := range taskDeclared.FindAllStringSubmatch(string(taskfile), -1) {
 		tasks[m[1]] = true
 	}
+
+	// The task bench:* runs the script of that name, and has the alias bench.
+	benchmarks, err := filepath.Glob("internal/dev/scripts/bench/*.sh")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, script := range benchmarks {
+		tasks["bench:"+strings.TrimSuffix(filepath.Base(script), ".sh")] = true
+	}
+	tasks["bench"] = tasks["bench:vxlan"]
+
 	n := 0
 	for page, text := range pages(t) {
 		for _, m := range taskCalled.FindAllStringSubmatch(text, -1) {

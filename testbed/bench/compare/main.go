@@ -1,5 +1,5 @@
 // Command bench compares two datapath benchmarks in interleaved rounds, so that
-// other load on the machine affects both alike. The bench tasks in Taskfile.yml
+// other load on the machine affects both alike. The scripts of the bench tasks
 // call it from the module's root:
 //
 //	bench [-rounds N] [-time DURATION] [-binary FILE] COMPARISON...

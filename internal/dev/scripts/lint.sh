@@ -1,0 +1,20 @@
+#!/usr/bin/env bash
+# Runs the linters of the Go code and of the shell scripts.
+source internal/dev/scripts/lib.sh
+
+need "shellcheck is missing: apt-get install shellcheck" shellcheck
+shellcheck --external-sources .ci/run internal/dev/scripts/*.sh internal/dev/scripts/bench/*.sh
+
+go run ./internal/dev/cmd/restyle .
+go vet -tags machine,promises,disable_pgv ./...
+go vet -tags image,disable_pgv ./cmd/clustermesh ./cmd/clustermesh/internal/testbedcmd
+go run honnef.co/go/tools/cmd/staticcheck -tags machine,promises,disable_pgv ./...
+go test -vet=off -count=1 ./internal/dev/rules
+
+if grep -rn --include='*_test.go' 'synctest\.Test(' .; then
+    fail "call bubble.Test instead: internal/dev/testenv/bubble says why"
+fi
+
+(cd testbed/thirdparty/kubernetes && go vet ./...)
+(cd deploy/package && go vet .)
+(cd testbed/thirdparty/gatewaysuite && go vet ./...)
