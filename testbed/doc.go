@@ -1,7 +1,11 @@
 // Package testbed runs whole clusters on one machine. Every node, pod and etcd
 // is a network namespace with its own process; neither networking nor storage
 // is mocked. It backs "clustermesh testbed", "clustermesh demo" and the
-// end-to-end tests.
+// end-to-end tests in testbed/e2e.
+//
+// Start reading at bed.go and up.go. A prefix groups the files of a larger job:
+// kubernetes runs Kubernetes, network runs or models other CNI plugins, scenario
+// parses and runs fault scenarios, and demo is the demo.
 //
 // A [Bed] keeps its state in a directory. Resources outside it (namespaces in
 // /run/netns and a cgroup tree) have the test-bed's ID in their names, so
