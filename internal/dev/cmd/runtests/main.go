@@ -24,7 +24,6 @@ import (
 	"os"
 	"os/signal"
 	"slices"
-	"strings"
 	"syscall"
 	"text/tabwriter"
 )
@@ -57,72 +56,17 @@ func run(ctx context.Context, args []string) error {
 	case "release":
 		return release(ctx, tests, args[1:])
 	case "results":
-		return results(tests)
+		saved, err := loadResults(resultsFile)
+		if err != nil {
+			return err
+		}
+		return saved.print(os.Stdout)
 	}
 	steps, err := choose(tests, args[0], args[1:])
 	if err != nil || len(steps) == 0 {
 		return err
 	}
 	return execute(ctx, steps, nil)
-}
-
-func release(ctx context.Context, tests []test, args []string) error {
-	flags := flag.NewFlagSet("release", flag.ContinueOnError)
-	base := baseFlag(flags)
-	again := flags.Bool("again", false, "repeat the steps that have passed with the same inputs")
-	if err := flags.Parse(args); err != nil {
-		return err
-	}
-	tree, err := currentSources()
-	if err != nil {
-		return err
-	}
-	names := strings.Fields(strings.ReplaceAll(strings.Join(flags.Args(), " "), ",", " "))
-	switch {
-	case len(names) == 0:
-		names = areaNames()
-	case slices.Equal(names, []string{"changed"}):
-		files, err := changedFiles(*base)
-		if err != nil {
-			return err
-		}
-		names = affectedAreas(tree, tests, files)
-		fmt.Println("affected areas:", names)
-	}
-	steps, err := releaseSteps(tests, names)
-	if err != nil || len(steps) == 0 {
-		return err
-	}
-	return withRecord(func(r *record, commit string) error {
-		return resume(ctx, os.Stdout, r, commit, measureOnce(withInputs(tree, steps)), *again, execute)
-	})
-}
-
-func results(tests []test) error {
-	tree, err := currentSources()
-	if err != nil {
-		return err
-	}
-	steps, err := releaseSteps(tests, areaNames())
-	if err != nil {
-		return err
-	}
-	return withRecord(func(r *record, _ string) error {
-		r.print(os.Stdout, measureOnce(withInputs(tree, steps)))
-		return nil
-	})
-}
-
-func withRecord(f func(r *record, commit string) error) error {
-	commit, err := currentSource()
-	if err != nil {
-		return err
-	}
-	r, err := loadRecord(recordFile)
-	if err != nil {
-		return err
-	}
-	return f(r, commit)
 }
 
 func baseFlag(flags *flag.FlagSet) *string {
