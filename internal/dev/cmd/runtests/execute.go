@@ -44,7 +44,7 @@ func execute(ctx context.Context, steps []step, ended func(step, result) error) 
 	for i, s := range steps {
 		fmt.Printf("=== [%d/%d] %s\n", i+1, len(steps), s.name)
 		began := time.Now()
-		unmet := len(r.report.unmet)
+		unmet := r.report.countUnmet()
 		err := r.run(ctx, s)
 		if err != nil {
 			failures = append(failures, fmt.Errorf("%s: %w", s.name, err))
@@ -56,7 +56,7 @@ func execute(ctx context.Context, steps []step, ended func(step, result) error) 
 
 		fmt.Printf("--- %s: %.0f s\n", s.name, time.Since(began).Seconds())
 		if ended != nil {
-			passed := err == nil && len(r.report.unmet) == unmet
+			passed := err == nil && r.report.countUnmet() == unmet
 			failures = append(failures, ended(s, result{Passed: passed, Duration: time.Since(began)}))
 		}
 	}

@@ -124,3 +124,11 @@ func (r *report) print(w io.Writer) {
 	}
 	fmt.Fprintf(w, "%d passed, %d failed, %d skipped\n", r.passed, r.failed, r.skipped)
 }
+
+// countUnmet returns how many tests were skipped because the machine lacks something.
+func (r *report) countUnmet() (n int) {
+	for _, tests := range r.unmet {
+		n += len(tests)
+	}
+	return n
+}
