@@ -130,7 +130,7 @@ func (ls *Links) notifyMTU(cluster string, mtu int) {
 }
 
 // Answered handles a probe reply and reports whether it matches a pending probe.
-// Other replies belong to gossip.
+// Other replies are too late, or belong to pathcheck or gossip.
 func (ls *Links) Answered(a datapath.EchoAnswer) bool {
 	ls.mu.Lock()
 	e, ok := ls.pending[a.Nonce]
