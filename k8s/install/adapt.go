@@ -203,13 +203,13 @@ func (c *Cluster) adaptPorts(ctx context.Context, o *Options, f *Findings) error
 		return fmt.Errorf("find the CNI plugin's UDP ports at %s: %w", c.api.Host, err)
 	}
 	if user := podnetwork.UserOf(used, ports.VXLAN); user != "" && o.VXLANPort == 0 {
-		o.VXLANPort = o.freePort(used, ports.OtherVXLAN)
+		o.VXLANPort = freePort(o, used, ports.OtherVXLAN)
 		f.detect("VXLAN port: %d, because %d is used by %s", o.VXLANPort, ports.VXLAN, user)
 	}
 	for _, port := range o.Ports.WithDefaults().WireGuard {
 		if user := podnetwork.UserOf(used, int(port)); user != "" && len(o.Ports.WireGuard) == 0 {
-			first := o.freePort(used, ports.OtherWireGuard)
-			o.Ports.WireGuard = []uint16{first, o.freePort(used, int(first)+1)}
+			first := freePort(o, used, ports.OtherWireGuard)
+			o.Ports.WireGuard = []uint16{first, freePort(o, used, int(first)+1)}
 			f.detect("WireGuard ports: %d and %d, because %d is used by %s", first, o.Ports.WireGuard[1], port, user)
 		}
 	}
@@ -219,7 +219,7 @@ func (c *Cluster) adaptPorts(ctx context.Context, o *Options, f *Findings) error
 // adaptStore fits etcd into a small cluster, or one without a default
 // StorageClass. New EKS clusters are usually both.
 func (c *Cluster) adaptStore(ctx context.Context, s podnetwork.Survey, o *Options, f *Findings) error {
-	eligible := o.storeCandidates(s.Nodes)
+	eligible := storeCandidates(o, s.Nodes)
 	if n := len(chooseNodes(eligible, installopt.DefaultMembers)); o.Etcd.Members == 0 && 0 < n && n < installopt.DefaultMembers {
 		o.Etcd.Members = 1
 		f.detect(oneMemberDetected)

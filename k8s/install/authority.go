@@ -46,7 +46,7 @@ func (c *Cluster) ensureAuthority(ctx context.Context, o Options, dry bool, repo
 		return err
 	}
 	secret := &corev1.Secret{
-		ObjectMeta: objectMeta(o.Namespace, AuthorityName, ""), Type: corev1.SecretTypeOpaque,
+		ObjectMeta: naming.ObjectMeta(o.Namespace, AuthorityName, ""), Type: corev1.SecretTypeOpaque,
 		Data: map[string][]byte{naming.AuthorityCert: authority.CertPEM(), naming.AuthorityKey: authority.KeyPEM()},
 	}
 	if _, err := kube.Create(ctx, c.api, secret); err != nil {
@@ -117,7 +117,7 @@ func (c *Cluster) ReplaceAuthority(ctx context.Context, o Options, a *pki.Author
 	}
 	report(Step{Object: "Secret " + o.Namespace + "/" + AuthorityName, Did: Configured})
 	members, err := kube.List[corev1.Pod](ctx, c.api, o.Namespace, metav1.ListOptions{
-		LabelSelector: labelComponent + " in (" + storeComponent + "," + controllerComponent + ")",
+		LabelSelector: naming.LabelComponent + " in (" + naming.StoreComponent + "," + naming.ControllerComponent + ")",
 	})
 	if err != nil {
 		return fmt.Errorf("list the pods of etcd and the controller: %w", err)

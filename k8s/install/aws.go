@@ -34,7 +34,7 @@ func (det detector) awsWarnings(ctx context.Context, o Options) (warnings []stri
 		warnings = append(warnings, awsTransitWarnings(o.Transit, det.mayHaveAWSController(ctx))...)
 	}
 	if o.GlobalDNS.balanced() && det.onAWS(ctx) {
-		warnings = append(warnings, o.GlobalDNS.awsWarnings(det.mayHaveAWSController(ctx))...)
+		warnings = append(warnings, globalDNSWarnings(o.GlobalDNS, det.mayHaveAWSController(ctx))...)
 	}
 	return warnings
 }
@@ -81,4 +81,17 @@ func (det detector) mayHaveAWSController(ctx context.Context) bool {
 	return slices.ContainsFunc([]string{"elbv2.k8s.aws", "eks.amazonaws.com"}, func(group string) bool {
 		return !apierrors.IsNotFound(det.api.Core.Get().AbsPath("/apis", group).Do(ctx).Error())
 	})
+}
+
+// globalDNSWarnings describes what AWS's load balancers do with the global DNS Service.
+func globalDNSWarnings(g GlobalDNS, hasController bool) []string {
+	switch {
+	case !hasController:
+		return []string{"the global DNS Service will get no address, because AWS's cloud provider rejects a load " +
+			"balancer with both TCP and UDP: install the AWS Load Balancer Controller"}
+	case g.Annotations[awsScheme] == "" && g.Annotations[awsInternal] == "":
+		return []string{"the global DNS load balancer will be internal by default, so public resolvers cannot " +
+			"reach it: set " + awsScheme + " to internet-facing or internal with --global-dns-annotation"}
+	}
+	return nil
 }

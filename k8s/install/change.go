@@ -18,26 +18,13 @@ import (
 // Only the last one modifies the cluster. [Cluster.Install] or Helm then applies
 // the objects. In each step, has is nil for a new installation.
 
-// Planning controls [Cluster.Plan].
-type Planning struct {
-	// SkipChecks accepts unsupported platforms, another cluster ID, CIDRs that the
-	// cluster contradicts, and changes that remove agents.
-	SkipChecks bool
-	// SkipVirtual accepts nodes that cannot run an agent, such as Fargate's.
-	SkipVirtual bool
-	// KeepRouting means that the user has chosen RouteByAddress, even if it is false.
-	KeepRouting bool
-	// KeepMembers means that the user has chosen Members or StoreNodes, even if they are unchanged.
-	KeepMembers bool
-}
-
 // Plan completes o with defaults and with settings detected in the cluster. It
 // rejects an unsupported platform, and changes to fixed options. has holds the
 // installed options, or is nil. The findings are valid even with an error.
 func (c *Cluster) Plan(ctx context.Context, has, o *Options, p Planning) (f Findings, err error) {
 	var warnings []string
 	listed := o.Etcd.Nodes
-	chosen := p.KeepMembers || o.choosesMembers(has)
+	chosen := p.KeepMembers || choosesMembers(o, has)
 	small, err := c.fitStore(ctx, has, o)
 	if err != nil {
 		return f, err

@@ -2,6 +2,7 @@ package install
 
 import (
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/internal/naming"
 	"causeway/lb/gateway"
 )
 
@@ -9,7 +10,7 @@ import (
 func gatewayClass() kube.Entry {
 	e := kube.OfKind(gatewayGroup+"/v1", "GatewayClass")
 	e.SetName(gateway.ClassName)
-	e.SetLabels(labels(controllerComponent))
+	e.SetLabels(naming.Labels(naming.ControllerComponent))
 	e.Object["spec"] = map[string]any{"controllerName": gateway.ControllerName}
 	return e
 }

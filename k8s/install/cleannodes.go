@@ -20,6 +20,7 @@ import (
 	"causeway/k8s"
 	"causeway/k8s/boot"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/internal/naming"
 )
 
 // cleanPatience is how long a cleanup waits for another node to finish. It allows
@@ -107,7 +108,7 @@ func (c *Cluster) unlessInstalled(ctx context.Context, report func(Step), clean 
 // agentNamespaces returns the namespaces in which agents are installed.
 func (c *Cluster) agentNamespaces(ctx context.Context) (namespaces []string, err error) {
 	all, err := kube.List[appsv1.DaemonSet](ctx, c.api, metav1.NamespaceAll, metav1.ListOptions{
-		LabelSelector: selectorText(agentComponent), FieldSelector: "metadata.name=" + AgentName,
+		LabelSelector: selectorText(naming.AgentComponent), FieldSelector: "metadata.name=" + AgentName,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("the API server %s: list DaemonSets: %w", c.api.Host, err)
@@ -130,7 +131,7 @@ func (c *Cluster) HasLeftovers(ctx context.Context, namespace string) bool {
 }
 
 func selectorText(component string) string {
-	return metav1.FormatLabelSelector(&metav1.LabelSelector{MatchLabels: selector(component)})
+	return metav1.FormatLabelSelector(&metav1.LabelSelector{MatchLabels: naming.Selector(component)})
 }
 
 // nodeCleaner runs the DaemonSet of [undoDaemonSet].
@@ -268,7 +269,7 @@ func (nc *nodeCleaner) poll(ctx context.Context, steps int) (p cleanProgress, er
 		return p, err
 	}
 	pods, err := kube.List[corev1.Pod](ctx, nc.api, nc.o.Namespace, metav1.ListOptions{
-		LabelSelector: selectorText(undoComponent),
+		LabelSelector: selectorText(naming.UndoComponent),
 	})
 	if err != nil {
 		return p, fmt.Errorf("the pods of %s at %s: %w", nc.set, nc.api.Host, err)
@@ -301,7 +302,7 @@ func (nc *nodeCleaner) await(ctx context.Context, steps int) (p cleanProgress, c
 			nc.report(Step{Object: nc.set.String(), Did: Waiting, Text: fmt.Sprintf("step %d of %d: %d of %d nodes",
 				steps, undoSteps, done, done+len(p.pending)+p.missing)})
 		case time.Since(since) > cleanPatience:
-			why, err := nc.rollouts.diagnose(ctx, nc.set, undoComponent)
+			why, err := nc.rollouts.diagnose(ctx, nc.set, naming.UndoComponent)
 			return p, why.why, err
 		}
 		wait.Sleep(ctx, pollInterval+time.Duration(len(p.done)+len(p.pending))*time.Second/(10*podsPerSecond))
@@ -391,7 +392,7 @@ func (nc *nodeCleaner) releasePods(ctx context.Context) (stop func()) {
 		for wait.Sleep(ctx, 2*pollInterval) {
 			// The caller's own requests report errors.
 			pods, _ := kube.List[corev1.Pod](ctx, nc.api, nc.o.Namespace, metav1.ListOptions{
-				LabelSelector: labelName + "=causeway",
+				LabelSelector: naming.LabelName + "=causeway",
 			})
 			pods = slices.DeleteFunc(pods, func(p corev1.Pod) bool { return p.DeletionTimestamp == nil })
 			if len(pods) == 0 {

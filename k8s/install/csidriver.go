@@ -1,44 +1,17 @@
 package install
 
 import (
-	"cmp"
 	"context"
-	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"causeway/identity/spiffe/svid"
-	"causeway/internal/installopt"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/internal/naming"
 )
-
-// csiDriver returns the name of the volume's driver, or "" if there is none.
-func (w WorkloadIdentity) csiDriver() string {
-	if !w.Enabled || w.CSIDriver == svid.NoCSIDriver {
-		return ""
-	}
-	return cmp.Or(w.CSIDriver, svid.DefaultCSIDriver)
-}
-
-func (w WorkloadIdentity) checkVolume(mode string) error {
-	valid := func(pattern, value string) bool { return regexp.MustCompile(`^(` + pattern + `)?$`).MatchString(value) }
-	switch {
-	case !w.Enabled && (w.CSIDriver != "" || w.KubeletDir != ""):
-		return errors.New("--csi-driver and --kubelet-dir require --workload-identity")
-	case !valid(installopt.CSIDriverPattern, w.CSIDriver):
-		return fmt.Errorf("--csi-driver %q: want a lower-case DNS name of at most 63 characters, or none", w.CSIDriver)
-	case !valid(installopt.KubeletDirPattern, w.KubeletDir):
-		return fmt.Errorf("--kubelet-dir %q: want an absolute path without a final slash", w.KubeletDir)
-	case w.CSIDriver == svid.NoCSIDriver && mode == ModeChained:
-		return errors.New("--csi-driver none is not supported with --mode chained, where pods need the volume")
-	}
-	return nil
-}
 
 // driverOwner reports whether a CSIDriver is ours, or that of other software such
 // as SPIRE. Causeway neither changes nor deletes the latter.
@@ -51,7 +24,7 @@ func (c *apiClient) driverOwner(ctx context.Context, name string) (ours, foreign
 	} else if err != nil {
 		return false, false, c.Explain(driver, err)
 	}
-	ours = has.GetLabels()[labelPartOf] == "causeway"
+	ours = has.GetLabels()[naming.LabelPartOf] == "causeway"
 	return ours, !ours, nil
 }
 

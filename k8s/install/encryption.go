@@ -12,11 +12,6 @@ import (
 	"causeway/k8s/install/internal/podnetwork"
 )
 
-// encryptsPods reports whether agents encrypt a primary CNI plugin's traffic.
-func (o *Options) encryptsPods() bool {
-	return o.Mode == ModeChained && o.Encryption == identity.EncryptAll
-}
-
 // checkEncryption rejects the primary plugins whose traffic cannot be encrypted
 // safely. checkCilium covers Cilium.
 func (pf preflight) checkEncryption(ctx context.Context, o Options) error {

@@ -2,7 +2,6 @@ package install
 
 import (
 	"cmp"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"strings"
@@ -141,14 +140,6 @@ func (o *Options) checkFlows() error {
 		return fmt.Errorf("--flow-include or --flow-exclude: %w", err)
 	}
 	return nil
-}
-
-func jsonText(value any) string {
-	text, err := json.Marshal(value)
-	if err != nil {
-		panic(err) // Check rejects NaN.
-	}
-	return string(text)
 }
 
 // port returns the mTLS port in effect, or 0.

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"causeway/k8s/install/internal/jsontree"
 	"causeway/k8s/settings"
 	"causeway/observe/dashboards"
 	"causeway/observe/flow"
@@ -69,11 +70,11 @@ func TestFlagsAndChartRejectTheSameSettings(t *testing.T) {
 // "helm --set" has no floating-point numbers.
 func TestChartTakesTheSampleRateAsAString(t *testing.T) {
 	objects, err := renderWith(t, testOptions(), `tracing: {sampleRate: "0.25"}`)
-	if err != nil || !strings.Contains(jsonText(objects), `traceSampleRate: 0.25\n`) {
+	if err != nil || !strings.Contains(jsontree.Text(objects), `traceSampleRate: 0.25\n`) {
 		t.Errorf("the configuration has no sample rate of 0.25; error: %v", err)
 	}
 	for _, bad := range []string{"1.5", "25%", ""} {
-		if _, err := renderWith(t, testOptions(), "tracing: {sampleRate: "+jsonText(bad)+"}"); err == nil {
+		if _, err := renderWith(t, testOptions(), "tracing: {sampleRate: "+jsontree.Text(bad)+"}"); err == nil {
 			t.Errorf("the chart accepts the sample rate %q", bad)
 		}
 	}
@@ -99,7 +100,7 @@ func TestChartHasTheDashboards(t *testing.T) {
 			Metadata struct{ Labels, Annotations map[string]string }
 			Data     map[string]string
 		}
-		if err := json.Unmarshal([]byte(jsonText(objects["ConfigMap monitoring/"+strings.TrimSuffix(name, ".json")+
+		if err := json.Unmarshal([]byte(jsontree.Text(objects["ConfigMap monitoring/"+strings.TrimSuffix(name, ".json")+
 			"-dashboard"])), &got); err != nil {
 			t.Fatal(err)
 		}

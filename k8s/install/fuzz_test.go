@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"causeway/internal/dev/testenv/fuzzdoc"
+	"causeway/k8s/install/internal/jsontree"
 )
 
 func FuzzHelmValues(f *testing.F) {
@@ -18,10 +19,10 @@ func FuzzHelmValues(f *testing.F) {
 	if err != nil {
 		f.Fatal(err)
 	}
-	all, _ := parseTree(defaults)
-	own, _ := parseTree(values)
+	all, _ := jsontree.Parse(defaults)
+	own, _ := jsontree.Parse(values)
 	maps.Copy(all, own)
-	fuzzdoc.Run(f, []string{string(values), jsonText(all)}, func(t *testing.T, text []byte) {
+	fuzzdoc.Run(f, []string{string(values), jsontree.Text(all)}, func(t *testing.T, text []byte) {
 		r, err := parseRelease("causeway", "causeway-system", string(text))
 		if err != nil || r.Options.Check() != nil {
 			return

@@ -52,7 +52,8 @@ func (o *Options) checkGateway() error {
 	if _, err := pool.Parse(o.AddressPool); err != nil {
 		return fmt.Errorf("--address-pool: %w", err)
 	}
-	for _, cidr := range toStrings(slices.Concat(o.PodCIDRs, o.ServiceCIDRs)) {
+	for _, prefix := range slices.Concat(o.PodCIDRs, o.ServiceCIDRs) {
+		cidr := prefix.String()
 		// Parse rejects overlapping entries.
 		_, alone := pool.Parse([]string{cidr})
 		if _, err := pool.Parse(append(slices.Clone(o.AddressPool), cidr)); err != nil && alone == nil {

@@ -14,6 +14,7 @@ import (
 	"causeway/internal/installopt"
 	"causeway/internal/ports"
 	"causeway/internal/validate"
+	"causeway/k8s/install/internal/jsontree"
 	"causeway/lb/globaldns"
 )
 
@@ -108,7 +109,7 @@ func (g GlobalDNS) port() int {
 
 func (g GlobalDNS) check() error {
 	switch ttl, err := time.ParseDuration(cmp.Or(g.TTL, "0s")); {
-	case len(g.Zones) == 0 && jsonText(g) != "{}":
+	case len(g.Zones) == 0 && jsontree.Text(g) != "{}":
 		return errors.New("the other --global-dns-* flags require --global-dns-zone")
 	case !slices.Contains([]string{"", GlobalDNSLoadBalancer, GlobalDNSNodes}, g.Mode):
 		return fmt.Errorf("--global-dns-mode %q: want %s or %s", g.Mode, GlobalDNSLoadBalancer, GlobalDNSNodes)
@@ -162,19 +163,6 @@ func (g GlobalDNS) checkAddresses() error {
 	}
 	if _, err := globaldns.ParseResolvers(g.Resolvers); err != nil {
 		return fmt.Errorf("--global-dns-resolver: %w", err)
-	}
-	return nil
-}
-
-// awsWarnings describes what AWS's load balancers do with the Service.
-func (g GlobalDNS) awsWarnings(hasController bool) []string {
-	switch {
-	case !hasController:
-		return []string{"the global DNS Service will get no address, because AWS's cloud provider rejects a load " +
-			"balancer with both TCP and UDP: install the AWS Load Balancer Controller"}
-	case g.Annotations[awsScheme] == "" && g.Annotations[awsInternal] == "":
-		return []string{"the global DNS load balancer will be internal by default, so public resolvers cannot " +
-			"reach it: set " + awsScheme + " to internet-facing or internal with --global-dns-annotation"}
 	}
 	return nil
 }

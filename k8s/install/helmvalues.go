@@ -1,19 +1,17 @@
 package install
 
 import (
-	"bytes"
 	"encoding/json"
 	"fmt"
 	"maps"
 	"reflect"
 	"strconv"
-	"strings"
 
-	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"sigs.k8s.io/yaml"
 
 	"causeway/internal/installopt"
 	"causeway/internal/upgrade"
+	"causeway/k8s/install/internal/jsontree"
 	"causeway/k8s/settings"
 )
 
@@ -32,52 +30,6 @@ func coerce(value any, t reflect.Type) any {
 		return map[bool]string{true: "on", false: "off"}[on]
 	}
 	return asText(value)
-}
-
-// A valueTree is a JSON object whose fields are addressed by dotted names.
-type valueTree map[string]any
-
-func parseTree(text []byte) (t valueTree, err error) {
-	if text, err = yaml.YAMLToJSON(text); err != nil {
-		return nil, err
-	}
-	decoder := json.NewDecoder(bytes.NewReader(text))
-	decoder.UseNumber()
-	err = decoder.Decode(&t)
-	if t == nil {
-		t = valueTree{}
-	}
-	return t, err
-}
-
-func (t valueTree) get(name string) any {
-	value, _, _ := unstructured.NestedFieldNoCopy(t, strings.Split(name, ".")...)
-	return value
-}
-
-// take removes a field and returns it.
-func (t valueTree) take(name string) any {
-	value := t.get(name)
-	unstructured.RemoveNestedField(t, strings.Split(name, ".")...)
-	return value
-}
-
-// set ignores nil.
-func (t valueTree) set(name string, value any) {
-	if value == nil {
-		return
-	}
-	first, rest, nested := strings.Cut(name, ".")
-	if !nested {
-		t[name] = value
-		return
-	}
-	inner, ok := t[first].(map[string]any)
-	if !ok {
-		inner = map[string]any{}
-		t[first] = inner
-	}
-	valueTree(inner).set(rest, value)
 }
 
 // asText converts the scalars in a value to strings.
@@ -107,20 +59,20 @@ type release struct {
 // parseRelease converts values, which the chart's schema has validated. Options
 // that the values leave to detection are zero.
 func parseRelease(name, namespace, values string) (r release, err error) {
-	t, err := parseTree(upgrade.InstallOptions([]byte(values)))
+	t, err := jsontree.Parse(upgrade.InstallOptions([]byte(values)))
 	if err != nil {
 		return r, fmt.Errorf("the release's values: %w", err)
 	}
 
 	// The chart's default is "", which asks for detection.
-	_, r.KeepRouting = t.get("routeByAddress").(bool)
+	_, r.KeepRouting = t.Get("routeByAddress").(bool)
 	if !r.KeepRouting {
-		t.take("routeByAddress")
+		t.Take("routeByAddress")
 	}
 	for _, o := range installopt.All {
-		t.set(o.Value, coerce(t.take(o.Value), valueType(o)))
+		t.Set(o.Value, coerce(t.Take(o.Value), valueType(o)))
 	}
-	if err := json.Unmarshal([]byte(jsonText(t)), &r.Values); err != nil {
+	if err := json.Unmarshal([]byte(jsontree.Text(t)), &r.Values); err != nil {
 		return r, fmt.Errorf("the release's values: %w", err)
 	}
 
@@ -157,7 +109,7 @@ func (o *Options) dropUnusedSettings() {
 // HelmValues returns the values with which the Helm chart renders the same objects
 // as the CLI, in YAML.
 func (o *Options) HelmValues() ([]byte, error) {
-	t, err := treeOf(o.Values)
+	t, err := jsontree.Of(o.Values)
 	if err != nil {
 		return nil, err
 	}
@@ -165,12 +117,10 @@ func (o *Options) HelmValues() ([]byte, error) {
 	// Helm would take null as a request to delete the default.
 	maps.DeleteFunc(t, func(_ string, value any) bool { return value == nil })
 	// The chart has other defaults for these.
-	t.set("nodeCredentials", o.NodeCredentials)
-	t.set("routeByAddress", o.RouteByAddress)
+	t.Set("nodeCredentials", o.NodeCredentials)
+	t.Set("routeByAddress", o.RouteByAddress)
 	return yaml.Marshal(t)
 }
-
-func treeOf(value any) (valueTree, error) { return parseTree([]byte(jsonText(value))) }
 
 // valueType returns the Go type of an option's field.
 func valueType(o installopt.Option) reflect.Type { return o.In(new(Values)).Type() }

@@ -6,6 +6,9 @@ import (
 
 	"helm.sh/helm/v3/pkg/chartutil"
 	"sigs.k8s.io/yaml"
+
+	"causeway/k8s/install/internal/jsontree"
+	"causeway/k8s/install/internal/naming"
 )
 
 func withPodSettings(o *Options) {
@@ -13,7 +16,7 @@ func withPodSettings(o *Options) {
 	o.NodeCredentials = true
 	o.Controller.Replicas, o.MTU, o.Agent.UpdateStrategy = 3, 1400, ParseUpdateStrategy("2")
 	for name, w := range o.Workloads() {
-		w.PodLabels = map[string]string{"team": name, "tier": "1", labelComponent: "other"}
+		w.PodLabels = map[string]string{"team": name, "tier": "1", naming.LabelComponent: "other"}
 		w.PodAnnotations = map[string]string{"example.com/note": `a: "b", {{c}}`, "causeway.io/config": "other"}
 		w.PriorityClassName = name + "-class"
 	}
@@ -38,8 +41,8 @@ func checkJobOptions(t *testing.T, name string, o Options, objects map[string]an
 	}
 	want, _ := Objects(o)
 	got, _ := Objects(r.Options)
-	if jsonText(got[2:]) != jsonText(want[2:]) {
-		t.Errorf("%s: the setup Job has the options\n%s, want\n%s", name, jsonText(r.Options), jsonText(o))
+	if jsontree.Text(got[2:]) != jsontree.Text(want[2:]) {
+		t.Errorf("%s: the setup Job has the options\n%s, want\n%s", name, jsontree.Text(r.Options), jsontree.Text(o))
 	}
 }
 
@@ -69,10 +72,10 @@ func TestSetupJobAcceptsWhatHelmPasses(t *testing.T) {
 		if err == nil {
 			err = r.Check()
 		}
-		if got := jsonText(decoded[any](t, storedOf(t, r.Options))); err != nil || !strings.Contains(got, want) {
+		if got := jsontree.Text(decoded[any](t, storedOf(t, r.Options))); err != nil || !strings.Contains(got, want) {
 			t.Errorf("%s: error %v, or no %s in %s", values, err, want, got)
 		}
-		if strings.Contains(jsonText(objects), "hunter2") {
+		if strings.Contains(jsontree.Text(objects), "hunter2") {
 			t.Error("a parent chart's global values are in an object")
 		}
 	}
@@ -90,7 +93,7 @@ func TestChartFindsThePluginDirectoryOfGKE(t *testing.T) {
 		}
 		var job struct{ CNI struct{ BinDir string } }
 		err = yaml.Unmarshal([]byte(jobValues(objects, DefaultNamespace)), &job)
-		if agents := jsonText(objects["DaemonSet "+DefaultNamespace+"/"+AgentName]); err != nil ||
+		if agents := jsontree.Text(objects["DaemonSet "+DefaultNamespace+"/"+AgentName]); err != nil ||
 			job.CNI.BinDir != want || !strings.Contains(agents, `"path":"`+want) {
 			t.Errorf("%q: the Job has %q (%v), and agents %s", values, job.CNI.BinDir, err, agents)
 		}

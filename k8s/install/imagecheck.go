@@ -50,8 +50,8 @@ type ImageCheck struct {
 func (c *Cluster) CheckUpgradeImage(
 	ctx context.Context, has, o Options, timeout time.Duration, report func(Step),
 ) (ImageCheck, error) {
-	before := has.flagsNewerThan(version.Previous)
-	after := o.flagsNewerThan(version.Previous)
+	before := flagsNewerThan(&has, version.Previous)
+	after := flagsNewerThan(&o, version.Previous)
 	adds := slices.ContainsFunc(after, func(flag string) bool { return !slices.Contains(before, flag) })
 	if has.Image == o.Image && !adds {
 		return ImageCheck{}, nil
@@ -79,7 +79,7 @@ func (c *Cluster) CheckUpgradeImage(
 			o.Image, found, version.Previous)
 	}
 	release, _, _ := strings.Cut(found, "-") // A development build has its release's options.
-	if lacks := o.flagsNewerThan(release); len(lacks) > 0 {
+	if lacks := flagsNewerThan(&o, release); len(lacks) > 0 {
 		return ImageCheck{}, fmt.Errorf("the image %s is version %s, which lacks %s: pass a newer one with --image",
 			o.Image, found, strings.Join(lacks, ", "))
 	}
@@ -87,7 +87,7 @@ func (c *Cluster) CheckUpgradeImage(
 }
 
 // flagsNewerThan returns the flags of the options in use that a version lacks.
-func (o *Options) flagsNewerThan(target string) (flags []string) {
+func flagsNewerThan(o *Options, target string) (flags []string) {
 	for _, option := range installopt.All {
 		if version.After(option.Since, target) && option.IsSet(o) {
 			flags = append(flags, "--"+option.Flag)

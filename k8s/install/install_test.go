@@ -20,6 +20,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"causeway/internal/dev/testenv"
+	"causeway/k8s/install/internal/jsontree"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/naming"
 	"causeway/k8s/settings"
@@ -195,20 +196,20 @@ func TestOnARealAPIServer(t *testing.T) {
 		})
 		must(install(o, Settings{})).all(t, Unchanged)
 		must(install(o, Settings{DryRun: true})).all(t, Unchanged)
-		if got, err := c.Installed(ctx, o.Namespace); err != nil || jsonText(got) != jsonText(&o) {
+		if got, err := c.Installed(ctx, o.Namespace); err != nil || jsontree.Text(got) != jsontree.Text(&o) {
 			t.Errorf("options are %+v, %v", got, err)
 		}
 	})
 	t.Run("the controllers make pods of it", func(t *testing.T) {
 		testenv.Within(t, 2*time.Minute, "the store's three pods", func() bool {
 			pods, err := c.CoreV1().Pods(o.Namespace).List(ctx, metav1.ListOptions{
-				LabelSelector: labelComponent + "=" + storeComponent,
+				LabelSelector: naming.LabelComponent + "=" + naming.StoreComponent,
 			})
 			return err == nil && len(pods.Items) == 3
 		})
 		testenv.Within(t, 2*time.Minute, "an agent a node", func() bool {
 			pods, err := c.CoreV1().Pods(o.Namespace).List(ctx, metav1.ListOptions{
-				LabelSelector: labelComponent + "=" + agentComponent,
+				LabelSelector: naming.LabelComponent + "=" + naming.AgentComponent,
 			})
 			return err == nil && len(pods.Items) == 3
 		})
@@ -333,7 +334,7 @@ func TestOnARealAPIServer(t *testing.T) {
 			t.Errorf("the namespace: %v", err)
 		}
 		testNotTakenFromItself(t, c, o)
-		ours := metav1.ListOptions{LabelSelector: labelPartOf + "=causeway"}
+		ours := metav1.ListOptions{LabelSelector: naming.LabelPartOf + "=causeway"}
 		roles, err := c.RbacV1().ClusterRoles().List(ctx, ours)
 		if err != nil || len(roles.Items) != 0 {
 			t.Errorf("roles: %v, %v", roles, err)

@@ -14,6 +14,7 @@ import (
 	"causeway/internal/version"
 	"causeway/k8s/etcdkeeper"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/internal/naming"
 	"causeway/observe/api"
 )
 
@@ -24,9 +25,9 @@ import (
 // templateMarks recognize the pod templates of supported versions, by component. A Helm
 // release has no annotationInstaller, and Helm keeps the chart's version in a Secret.
 var templateMarks = map[string]func(*corev1.PodSpec) bool{
-	agentComponent:      hasVolume(optionsVolume),
-	storeComponent:      setsEnv(etcdkeeper.Env),
-	controllerComponent: setsEnv(ExternalCIDRsEnv),
+	naming.AgentComponent:      hasVolume(optionsVolume),
+	naming.StoreComponent:      setsEnv(etcdkeeper.Env),
+	naming.ControllerComponent: setsEnv(ExternalCIDRsEnv),
 }
 
 func hasVolume(name string) func(*corev1.PodSpec) bool {

@@ -14,6 +14,8 @@ import (
 	"k8s.io/client-go/rest"
 
 	"causeway/internal/version"
+	"causeway/k8s/install/internal/jsontree"
+	"causeway/k8s/install/internal/naming"
 	"causeway/observe/api"
 )
 
@@ -56,9 +58,9 @@ func (in installation) serve(t *testing.T) *Cluster {
 		w.Header().Set("Content-Type", "application/json")
 		switch path.Base(r.URL.Path) {
 		case AgentName:
-			w.Write([]byte(jsonText(agents)))
+			w.Write([]byte(jsontree.Text(agents)))
 		case "pods":
-			w.Write([]byte(jsonText(in.list(t, r.URL.Query().Get("labelSelector")))))
+			w.Write([]byte(jsontree.Text(in.list(t, r.URL.Query().Get("labelSelector")))))
 		default:
 			http.NotFound(w, r)
 		}
@@ -103,7 +105,7 @@ func wantVersionRejected(t *testing.T, name string, err error, rejected bool) {
 func TestVersionOfObjects(t *testing.T) {
 	old := unsupportedPod(corev1.ConditionTrue)
 	stopped := unsupportedPod(corev1.ConditionFalse)
-	controller := currentPod(t, controllerComponent)
+	controller := currentPod(t, naming.ControllerComponent)
 	for name, c := range map[string]struct {
 		installation
 		rejected bool
@@ -113,14 +115,14 @@ func TestVersionOfObjects(t *testing.T) {
 		"an unverified image":                {installation{installer: UnknownVersion}, false},
 		"a release":                          {installation{helm: true}, false},
 		"a handover, then helm upgrade":      {installation{helm: true, installer: unsupportedVersion}, false},
-		"a release without pods yet":         {withPods(controllerComponent), false},
-		"an old pod on a dead node":          {withPods(controllerComponent, stopped, controller), false},
+		"a release without pods yet":         {withPods(naming.ControllerComponent), false},
+		"an old pod on a dead node":          {withPods(naming.ControllerComponent, stopped, controller), false},
 		"an old image, or a rollback to one": {installation{installer: unsupportedVersion}, true},
-		"an old controller":                  {withPods(controllerComponent, old), true},
-		"an old controller that is down":     {withPods(controllerComponent, stopped), true},
-		"an unfinished upgrade":              {withPods(controllerComponent, controller, old), true},
-		"an old agent":                       {withPods(agentComponent, old), true},
-		"an old member of etcd":              {withPods(storeComponent, currentPod(t, storeComponent), old), true},
+		"an old controller":                  {withPods(naming.ControllerComponent, old), true},
+		"an old controller that is down":     {withPods(naming.ControllerComponent, stopped), true},
+		"an unfinished upgrade":              {withPods(naming.ControllerComponent, controller, old), true},
+		"an old agent":                       {withPods(naming.AgentComponent, old), true},
+		"an old member of etcd":              {withPods(naming.StoreComponent, currentPod(t, naming.StoreComponent), old), true},
 	} {
 		wantVersionRejected(t, name, c.serve(t).CheckVersion(t.Context(), DefaultNamespace), c.rejected)
 	}
@@ -168,7 +170,7 @@ func TestVersionOfAgents(t *testing.T) {
 }
 
 func TestSetupRejectsAnOldReleaseBeforeAnyChange(t *testing.T) {
-	cluster := withPods(controllerComponent, unsupportedPod(corev1.ConditionTrue)).serve(t)
+	cluster := withPods(naming.ControllerComponent, unsupportedPod(corev1.ConditionTrue)).serve(t)
 	err := cluster.Prepare(t.Context(), Preparation{
 		Namespace: DefaultNamespace, ClusterName: "east", Release: "causeway",
 		Values: "{clusterName: east, setup: {check: false}}",

@@ -13,6 +13,7 @@ import (
 
 	"causeway/internal/version"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/internal/naming"
 )
 
 // UnknownVersion marks an image that nothing has verified. No rollback returns to it.
@@ -54,7 +55,7 @@ func markInstaller(objects []runtime.Object, installer string) {
 // or "" if their DaemonSet's history does not reach back that far.
 func (c *Cluster) RollbackImage(ctx context.Context, namespace string) (string, error) {
 	all, err := kube.List[appsv1.ControllerRevision](ctx, c.api, namespace, metav1.ListOptions{
-		LabelSelector: selectorText(agentComponent),
+		LabelSelector: selectorText(naming.AgentComponent),
 	})
 	if err != nil {
 		return "", fmt.Errorf("the API server %s: list ControllerRevisions: %w", c.api.Host, err)

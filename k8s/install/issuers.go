@@ -10,6 +10,7 @@ import (
 
 	"causeway/identity/spiffe/svid"
 	"causeway/identity/spiffe/upstream"
+	"causeway/k8s/install/internal/naming"
 	"causeway/policy/inspection"
 )
 
@@ -48,7 +49,7 @@ func (o *Options) checkIssuers() error {
 		return errors.New("--inspection-ca-issuer and --inspection-ca-secret require --tls-inspection")
 	case in.Issuer != "" && in.Secret != "":
 		return errors.New(`--inspection-ca-issuer and --inspection-ca-secret exclude each other: set one to ""`)
-	case slices.Contains([]string{AuthorityName, WorkloadCAName, inspection.RootName}, in.Secret):
+	case slices.Contains([]string{naming.Authority, naming.WorkloadCA, inspection.RootName}, in.Secret):
 		return fmt.Errorf("--inspection-ca-secret %s: Causeway uses that Secret itself; choose another name", in.Secret)
 	}
 	if problems := validation.IsDNS1123Subdomain(in.Secret); in.Secret != "" && len(problems) > 0 {

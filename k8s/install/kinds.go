@@ -8,6 +8,7 @@ import (
 
 	"causeway/internal/kinds"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/internal/naming"
 )
 
 // ownedCRDs are ordinary objects of the installation, unlike the other CRDs: nobody
@@ -24,7 +25,7 @@ func ownedCRD(k kinds.Kind) kube.Entry {
 	all, err := parseDefinitions(k.Definition())
 	utilruntime.Must(err) // It is embedded.
 	crd := all[0]
-	merged := labels("")
+	merged := naming.Labels("")
 	maps.Copy(merged, crd.GetLabels())
 	crd.SetLabels(merged)
 	crd.SetAnnotations(retainAnnotations())

@@ -8,6 +8,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/internal/naming"
 	"causeway/k8s/watch"
 )
 
@@ -24,7 +25,7 @@ func keepAgentWrites(ctx context.Context, c *apiClient, has *Options, o Options,
 	}
 
 	binding := &rbacv1.ClusterRoleBinding{
-		ObjectMeta: objectMeta("", watch.UpgradeBindingName, controllerComponent),
+		ObjectMeta: naming.ObjectMeta("", watch.UpgradeBindingName, naming.ControllerComponent),
 		RoleRef:    rbacv1.RoleRef{APIGroup: rbacv1.GroupName, Kind: "ClusterRole", Name: mirrorRoleName},
 		Subjects:   []rbacv1.Subject{{Kind: rbacv1.ServiceAccountKind, Name: AgentName, Namespace: o.Namespace}},
 	}

@@ -3,10 +3,11 @@ package install
 import (
 	"net/netip"
 
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-
 	"causeway/k8s/install/internal/naming"
 )
+
+// DefaultNamespace holds an installation unless the user chooses another.
+const DefaultNamespace = naming.DefaultNamespace
 
 // Names of objects.
 const (
@@ -16,8 +17,7 @@ const (
 	// ca.key.
 	AuthorityName = naming.Authority
 	// OptionsName names the ConfigMap that stores Options.
-	OptionsName = "causeway-install"
-	optionsKey  = "options.yaml"
+	OptionsName = naming.Options
 )
 
 const (
@@ -27,21 +27,6 @@ const (
 	Program = "/clustermesh"
 )
 
-const (
-	labelName      = "app.kubernetes.io/name"
-	labelComponent = "app.kubernetes.io/component"
-	labelPartOf    = "app.kubernetes.io/part-of"
-)
-
-// Values of labelComponent.
-const (
-	agentComponent      = "agent"
-	storeComponent      = "store"
-	controllerComponent = "controller"
-	setupComponent      = "setup"
-	undoComponent       = "undo"
-)
-
 func toStrings(prefixes []netip.Prefix) (out []string) {
 	for _, p := range prefixes {
 		out = append(out, p.String())
@@ -49,26 +34,8 @@ func toStrings(prefixes []netip.Prefix) (out []string) {
 	return out
 }
 
-func labels(component string) map[string]string {
-	l := map[string]string{labelName: "causeway", labelPartOf: "causeway"}
-	if component != "" {
-		l[labelComponent] = component
-	}
-	return l
-}
-
-// selector finds the pods of a component.
-func selector(component string) map[string]string {
-	return map[string]string{labelName: "causeway", labelComponent: component}
-}
-
 // AgentLabels returns the labels that select agent pods.
-func AgentLabels() map[string]string { return selector(agentComponent) }
-
-// objectMeta returns the metadata of one of Causeway's objects. component may be empty.
-func objectMeta(namespace, name, component string) metav1.ObjectMeta {
-	return metav1.ObjectMeta{Name: name, Namespace: namespace, Labels: labels(component)}
-}
+func AgentLabels() map[string]string { return naming.Selector(naming.AgentComponent) }
 
 // Names of further objects.
 const (
@@ -79,7 +46,7 @@ const (
 	// UIName names the objects of the shared UI.
 	UIName = "causeway-ui" // also policy.UIPolicy
 	// WorkloadCAName names the Secret in which the controller keeps the workload CA.
-	WorkloadCAName = "causeway-workload-ca"
+	WorkloadCAName = naming.WorkloadCA
 	// ReaderName and OperatorName are the ClusterRoles for users of "clustermesh --context".
 	ReaderName   = "causeway-reader"
 	OperatorName = "causeway-operator"
@@ -113,4 +80,4 @@ const (
 )
 
 // ControllerLabels returns the labels that select the controller's pods.
-func ControllerLabels() map[string]string { return selector(controllerComponent) }
+func ControllerLabels() map[string]string { return naming.Selector(naming.ControllerComponent) }

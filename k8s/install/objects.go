@@ -9,7 +9,9 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"causeway/k8s/etcdkeeper"
+	"causeway/k8s/install/internal/jsontree"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/internal/naming"
 )
 
 // creationOrder lists the templates that the CLI applies. Permissions precede the pods that
@@ -84,7 +86,7 @@ func setMembers(objects []runtime.Object, o Options) {
 			object.Spec.Replicas = new(int32(o.Etcd.Members))
 		case *corev1.ConfigMap:
 			if object.Name == etcdkeeper.SpecName && o.growsStore {
-				object.Data[etcdkeeper.SpecKey] = jsonText(o.storeSpec())
+				object.Data[etcdkeeper.SpecKey] = jsontree.Text(storeSpec(&o))
 			}
 		}
 	}
@@ -92,7 +94,7 @@ func setMembers(objects []runtime.Object, o Options) {
 
 // namespaceObject returns the namespace as the CLI creates it.
 func namespaceObject(name string) *corev1.Namespace {
-	meta := objectMeta("", name, "")
+	meta := naming.ObjectMeta("", name, "")
 	// Agents are privileged and use the host network.
 	meta.Labels["pod-security.kubernetes.io/enforce"] = "privileged"
 	return &corev1.Namespace{ObjectMeta: meta}

@@ -25,6 +25,8 @@ import (
 	"causeway/k8s/boot"
 	"causeway/k8s/etcdkeeper"
 	"causeway/k8s/etcdkeeper/plan"
+	"causeway/k8s/install/internal/jsontree"
+	"causeway/k8s/install/internal/naming"
 	"causeway/k8s/newnodes"
 	"causeway/k8s/nodeauth"
 	"causeway/k8s/nodecidrs"
@@ -44,7 +46,7 @@ func objectOf[T any](t *testing.T, o Options, kind, name string) *T {
 
 	for _, e := range all {
 		if e.GetKind() == kind && e.GetName() == name {
-			return new(decoded[T](t, jsonText(e.Object)))
+			return new(decoded[T](t, jsontree.Text(e.Object)))
 		}
 	}
 	t.Fatalf("there is no %s %s", kind, name)
@@ -62,8 +64,8 @@ func podOf(t *testing.T, o Options, component string) corev1.PodTemplateSpec {
 	for _, object := range workloads {
 		workload := decoded[struct {
 			Spec struct{ Template corev1.PodTemplateSpec }
-		}](t, jsonText(object))
-		if workload.Spec.Template.Labels[labelComponent] == component {
+		}](t, jsontree.Text(object))
+		if workload.Spec.Template.Labels[naming.LabelComponent] == component {
 			return workload.Spec.Template
 		}
 	}
@@ -148,7 +150,7 @@ func TestTemplatesAgreeWithTheConstants(t *testing.T) {
 }
 
 func TestAgentsRestartWhenTheirConfigurationChanges(t *testing.T) {
-	hash := func(o Options) string { return podOf(t, o, agentComponent).Annotations["causeway.io/config"] }
+	hash := func(o Options) string { return podOf(t, o, naming.AgentComponent).Annotations["causeway.io/config"] }
 	o := testOptions()
 	before := hash(o)
 

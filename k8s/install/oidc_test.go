@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
+
+	"causeway/k8s/install/internal/naming"
 )
 
 func TestJWTOptionsAreValidated(t *testing.T) {
@@ -33,7 +35,7 @@ func TestOIDCServiceLeadsToTheControllersPort(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		args := podOf(t, o, controllerComponent).Spec.Containers[0].Args
+		args := podOf(t, o, naming.ControllerComponent).Spec.Containers[0].Args
 		served := false
 		for _, object := range objects {
 			if s, ok := object.(*corev1.Service); ok && s.Name == "causeway-oidc" {

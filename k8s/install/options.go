@@ -52,15 +52,13 @@ const (
 
 // Defaults of Options.
 const (
-	DefaultNamespace = "causeway-system"
-
 	DefaultCNIBinDir  = "/opt/cni/bin"
 	DefaultCNIConfDir = "/etc/cni/net.d"
 )
 
 // SetDefaults applies defaults to unset options.
 func (o *Options) SetDefaults() {
-	setDefault(&o.Namespace, DefaultNamespace)
+	setDefault(&o.Namespace, naming.DefaultNamespace)
 	setDefault(&o.Image, installopt.DefaultImage)
 	setDefault(&o.Mode, ModeCNI)
 	if o.Mode == ModeChained {
@@ -275,4 +273,14 @@ func (o *Options) hasNodeAPI() bool {
 func errFixed(flag, has, wants, why string) error {
 	return fmt.Errorf("--%s: cannot change the installed value %q to %q: %s; "+
 		"uninstall with --purge first, which disconnects all other clusters", flag, has, wants, why)
+}
+
+// encryptsPods reports whether agents encrypt a primary CNI plugin's traffic.
+func (o *Options) encryptsPods() bool {
+	return o.Mode == ModeChained && o.Encryption == identity.EncryptAll
+}
+
+func isLarger(size string, than resource.Quantity) bool {
+	q, err := resource.ParseQuantity(size)
+	return err == nil && q.Cmp(than) > 0
 }

@@ -9,6 +9,7 @@ import (
 
 	"causeway/internal/dev/testenv"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/internal/naming"
 )
 
 // testNoPods deletes the quota that admits the agents' pods, so that no pod can
@@ -19,7 +20,7 @@ func testNoPods(t *testing.T, c *testClient, o Options) {
 		metav1.DeleteOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	agents := metav1.ListOptions{LabelSelector: labelComponent + "=" + agentComponent}
+	agents := metav1.ListOptions{LabelSelector: naming.LabelComponent + "=" + naming.AgentComponent}
 	set := kube.Named("apps/v1", "DaemonSet", o.Namespace, AgentName)
 	testenv.Within(t, 2*time.Minute, "the API server's reason", func() bool {
 		// The API server may cache the quota for another half minute, and admit
@@ -27,7 +28,7 @@ func testNoPods(t *testing.T, c *testClient, o Options) {
 		if err := c.CoreV1().Pods(o.Namespace).DeleteCollection(t.Context(), now, agents); err != nil {
 			t.Fatal(err)
 		}
-		text, done, err := c.rollouts.poll(t.Context(), set, agentComponent, new(diagnosis))
+		text, done, err := c.rollouts.poll(t.Context(), set, naming.AgentComponent, new(diagnosis))
 		return err == nil && !done && strings.Contains(text, "insufficient quota")
 	})
 	if err := c.Install(t.Context(), o, Settings{Report: func(Step) {}}); err != nil {

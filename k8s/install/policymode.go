@@ -15,8 +15,8 @@ func (a *ciliumAgents) policyMode() policy.Mode {
 	return watch.CiliumPolicyMode(a.Namespace, a.config, a.Spec.Template.Spec)
 }
 
-// policyMode returns the mode that agents use alongside a Cilium, which may be nil.
-func (o *Options) policyMode(beside *ciliumAgents) policy.Mode {
+// policyModeOf returns the mode that agents use alongside a Cilium, which may be nil.
+func policyModeOf(o *Options, beside *ciliumAgents) policy.Mode {
 	m := policy.Mode{Enforcement: o.Policy.Mode}
 	if beside != nil && o.Policy.Mode == "" {
 		m = beside.policyMode()
@@ -35,7 +35,7 @@ func (det detector) describePolicyMode(ctx context.Context, o Options, f *Findin
 		}
 	}
 	warn := func(format string, args ...any) { f.Warnings = append(f.Warnings, fmt.Sprintf(format, args...)) }
-	m := o.policyMode(beside)
+	m := policyModeOf(&o, beside)
 	switch {
 	case beside != nil && beside.config == nil && o.Policy.Mode == "":
 		warn("the ConfigMap %s/%s is missing or unreadable. If agents cannot read it either, they deny the traffic "+

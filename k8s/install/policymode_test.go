@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"causeway/k8s/install/internal/jsontree"
 	"causeway/k8s/settings"
 	"causeway/policy"
 )
@@ -44,7 +45,7 @@ func TestPolicyModeKeepsTheUIClosed(t *testing.T) {
 
 func TestPolicyModeInTheChart(t *testing.T) {
 	objects, err := renderWith(t, testOptions(), "policy: {mode: always, audit: true}")
-	config := jsonText(objects["ConfigMap "+DefaultNamespace+"/"+AgentName])
+	config := jsontree.Text(objects["ConfigMap "+DefaultNamespace+"/"+AgentName])
 	if err != nil || !strings.Contains(config, `policy:\n  mode: \"always\"\n  audit: true`) {
 		t.Errorf("the agents get %s, error: %v", config, err)
 	}

@@ -12,7 +12,7 @@ import (
 
 // freePort returns the first port from port on that neither a plugin nor the
 // installation uses.
-func (o *Options) freePort(used []podnetwork.PortUse, port int) uint16 {
+func freePort(o *Options, used []podnetwork.PortUse, port int) uint16 {
 	for podnetwork.UserOf(used, port) != "" ||
 		slices.ContainsFunc(o.listeners(), func(l listener) bool { return l.port == port }) {
 		port++
@@ -38,7 +38,7 @@ func (pf preflight) checkPorts(ctx context.Context, o Options) error {
 		case u.Port == vxlan:
 			return fmt.Errorf("UDP port %d is used by %s, so Causeway cannot use it for VXLAN: "+
 				"choose another, such as --vxlan-port %d",
-				vxlan, u.User, o.freePort(used, ports.OtherVXLAN))
+				vxlan, u.User, freePort(&o, used, ports.OtherVXLAN))
 		case i >= 0:
 			return fmt.Errorf("UDP port %d is used by %s, and Causeway's agents need it too: choose another with %s",
 				u.Port, u.User, own[i].flag)

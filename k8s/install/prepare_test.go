@@ -15,6 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"causeway/internal/dev/testenv"
+	"causeway/k8s/install/internal/jsontree"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/naming"
 )
@@ -37,11 +38,11 @@ func TestChartIsDeterministic(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if second, _ := renderWith(t, o, more); jsonText(first) != jsonText(second) {
+	if second, _ := renderWith(t, o, more); jsontree.Text(first) != jsontree.Text(second) {
 		t.Error("two renderings differ")
 	}
 	for name, object := range first {
-		text := jsonText(object)
+		text := jsontree.Text(object)
 		// kubectl apply stores the object in an annotation. The API server would replace
 		// a zero port, which is drift.
 		if len(text) > 128<<10 ||
@@ -59,7 +60,7 @@ func TestSetupJobIsNamedAfterItsSpec(t *testing.T) {
 		}
 		names := slices.Collect(maps.Keys(objects))
 		name = names[slices.IndexFunc(names, func(name string) bool { return strings.HasPrefix(name, "Job ") })]
-		return name, jsonText(objects[name]) + jsonText(objects["Role "+DefaultNamespace+"/"+setupName])
+		return name, jsontree.Text(objects[name]) + jsontree.Text(objects["Role "+DefaultNamespace+"/"+setupName])
 	}
 	usual, text := job("")
 	if other, _ := job("logLevel: debug"); other != usual || !strings.Contains(text, "--authority") {
@@ -83,11 +84,11 @@ func TestChartHasNoPreDeleteHook(t *testing.T) {
 	o := testOptions()
 	o.Gateway.Enabled = true
 	objects := render(t, o)
-	if job := jsonText(objects["Job "+o.Namespace+"/causeway-uninstall"]); !strings.Contains(job, `"post-delete"`) {
+	if job := jsontree.Text(objects["Job "+o.Namespace+"/causeway-uninstall"]); !strings.Contains(job, `"post-delete"`) {
 		t.Errorf("the uninstall Job is %s", job)
 	}
 	for name, object := range objects {
-		if strings.Contains(jsonText(object), "pre-delete") {
+		if strings.Contains(jsontree.Text(object), "pre-delete") {
 			t.Errorf("%s is a pre-delete hook", name)
 		}
 	}

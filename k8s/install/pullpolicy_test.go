@@ -6,6 +6,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"causeway/k8s/install/internal/jsontree"
 	"causeway/k8s/install/internal/podstatus"
 )
 
@@ -33,7 +34,7 @@ func TestNodesNeverPullTheDefaultImage(t *testing.T) {
 			t.Fatal(err)
 		}
 		for name, all := range map[string]any{"CLI": objects, "chart": chart, "uninstall": undo} {
-			text := jsonText(all)
+			text := jsontree.Text(all)
 			containers := strings.Count(text, `"image":"`+image+`"`)
 			want := 0
 			if never {

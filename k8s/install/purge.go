@@ -12,13 +12,15 @@ import (
 	"sigs.k8s.io/mcs-api/pkg/apis/v1beta1"
 
 	"causeway/internal/kinds"
+	"causeway/k8s/install/internal/jsontree"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/internal/naming"
 	"causeway/policy/inspection"
 )
 
 const (
 	namePrefix = "causeway-"
-	ownLabels  = labelName + "=causeway," + labelPartOf + "=causeway"
+	ownLabels  = naming.LabelName + "=causeway," + naming.LabelPartOf + "=causeway"
 )
 
 // purgeStrays deletes the objects that the options do not list, such as those of
@@ -49,7 +51,7 @@ func (s sweeper) purgeStrays(ctx context.Context, namespace string) (err error) 
 // refers to one: its pods could not start again.
 func (s sweeper) purgeBundles(ctx context.Context) (failed error) {
 	refers := func(o *unstructured.Unstructured) bool {
-		return strings.Contains(jsonText(o.Object["spec"]), `"`+inspection.BundleName+`"`)
+		return strings.Contains(jsontree.Text(o.Object["spec"]), `"`+inspection.BundleName+`"`)
 	}
 	bundles := query{kind: kinds.Named("ConfigMap"), labels: "causeway.io/bundle=tls-inspection"}
 	err := s.deleteAll(ctx, bundles, "CA bundles of TLS inspection", func(o *unstructured.Unstructured) bool {
@@ -118,7 +120,7 @@ func (s sweeper) whyShared(ctx context.Context, namespace *corev1.Namespace) (st
 		}
 	}
 	for _, name := range []string{"deployments.apps", "statefulsets.apps", "cronjobs.batch", "pods", "persistentvolumeclaims"} {
-		other, err := s.find(ctx, query{v1Kind(name), namespace.Name, labelName + "!=causeway"},
+		other, err := s.find(ctx, query{v1Kind(name), namespace.Name, naming.LabelName + "!=causeway"},
 			func(o *unstructured.Unstructured) bool { return !slices.Contains(claimNames(), o.GetName()) })
 		if other != "" || err != nil {
 			return "it contains " + other, err

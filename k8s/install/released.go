@@ -16,6 +16,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/internal/naming"
 	"causeway/k8s/install/internal/podnetwork"
 )
 
@@ -90,7 +91,7 @@ func (c *apiClient) revisions(
 	ctx context.Context, namespace, component string,
 ) (map[string]corev1.PodTemplateSpec, error) {
 	all, err := kube.List[appsv1.ControllerRevision](ctx, c, namespace, metav1.ListOptions{
-		LabelSelector: labelComponent + "=" + component,
+		LabelSelector: naming.LabelComponent + "=" + component,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("the API server %s: list ControllerRevisions: %w", c.Host, err)
@@ -142,7 +143,7 @@ func sameSize(a, b string) bool {
 }
 
 // readStorePods sets the options that etcd's pod template reveals.
-func (o *Options) readStorePods(template *corev1.PodTemplateSpec) {
+func readStorePods(o *Options, template *corev1.PodTemplateSpec) {
 	pod := &template.Spec
 	etcd := pod.Containers[0]
 	o.Etcd.Token = podnetwork.PodSetting(pod, "--initial-cluster-token")

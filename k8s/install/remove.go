@@ -16,6 +16,7 @@ import (
 	"causeway/internal/kinds"
 	"causeway/k8s/etcdkeeper"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/internal/naming"
 )
 
 // Uninstall deletes an installation in reverse order, waits for each object and
@@ -253,9 +254,9 @@ func (c *Cluster) retainedObjects(ctx context.Context, o *Options) (out []kube.E
 		}
 	}
 	if store.Record != nil {
-		objects = append(objects, &corev1.ConfigMap{ObjectMeta: objectMeta(o.Namespace, etcdkeeper.StateName, storeComponent)})
+		objects = append(objects, &corev1.ConfigMap{ObjectMeta: naming.ObjectMeta(o.Namespace, etcdkeeper.StateName, naming.StoreComponent)})
 	}
-	objects = append(objects, &corev1.Secret{ObjectMeta: objectMeta(o.Namespace, AuthorityName, "")})
+	objects = append(objects, &corev1.Secret{ObjectMeta: naming.ObjectMeta(o.Namespace, AuthorityName, "")})
 	for _, object := range objects {
 		kube.SetKind(object)
 	}

@@ -42,7 +42,7 @@ func (c *Cluster) CheckRollback(ctx context.Context, namespace string) (*Options
 	}
 
 	o.rollsBack = true
-	lost := o.rollbackLosses()
+	lost := rollbackLosses(o)
 	checker := rollback.Checker{
 		Losses: &lost, Chained: o.Mode == ModeChained, Gateway: o.Gateway.Enabled,
 		List: func(k kinds.Kind, each func(rollback.Object)) error { return c.api.scan(ctx, k, each) },
@@ -61,12 +61,12 @@ func (c *Cluster) CheckRollback(ctx context.Context, namespace string) (*Options
 
 // rollbackLosses lists the options that must be reset before a rollback. Helm resets
 // them itself; see [rollback.Losses.CheckValues].
-func (o *Options) rollbackLosses() (lost rollback.Losses) {
+func rollbackLosses(o *Options) (lost rollback.Losses) {
 	if o.Release != "" {
 		return nil
 	}
 
-	for _, flag := range o.flagsNewerThan(version.Previous) {
+	for _, flag := range flagsNewerThan(o, version.Previous) {
 		lost.Add(rejectedOptions, flag)
 	}
 	lost.CheckAliasPool(o.Aliases)

@@ -7,6 +7,7 @@ import (
 
 	"causeway/internal/installopt"
 	"causeway/internal/version"
+	"causeway/k8s/install/internal/jsontree"
 	"causeway/k8s/settings"
 )
 
@@ -24,17 +25,17 @@ func TestNewOptionPreventsARollbackOnlyIfSet(t *testing.T) {
 	markNew(t, "max-connections")
 	for _, limit := range []int{0, 500_000} {
 		o := Options{Limits: Limits{Backends: 1000, Connections: limit}}
-		for _, text := range []string{configOf(t, o), jsonText(o)} {
+		for _, text := range []string{configOf(t, o), jsontree.Text(o)} {
 			if strings.Contains(text, "connections") != (limit > 0) {
 				t.Errorf("with the limit %d: %s", limit, text)
 			}
 		}
-		if lost := o.rollbackLosses(); lost.Fatal() != (limit > 0) {
+		if lost := rollbackLosses(&o); lost.Fatal() != (limit > 0) {
 			t.Errorf("with the limit %d, a rollback loses %+v", limit, lost)
 		}
 
 		o.Release = "causeway"
-		if lost := o.rollbackLosses(); len(lost) > 0 {
+		if lost := rollbackLosses(&o); len(lost) > 0 {
 			t.Errorf("Helm resets the limit %d, but a rollback loses %+v", limit, lost)
 		}
 	}
@@ -43,7 +44,7 @@ func TestNewOptionPreventsARollbackOnlyIfSet(t *testing.T) {
 func TestReleasedOptionsAllowARollback(t *testing.T) {
 	o := Options{Routing: "hybrid", LoadBalancer: settings.LoadBalancer{Algorithm: "maglev", IgnoreExternalIPs: true}}
 	o.SetDefaults()
-	if lost := o.rollbackLosses(); len(lost) > 0 {
+	if lost := rollbackLosses(&o); len(lost) > 0 {
 		t.Errorf("a rollback loses %+v", lost)
 	}
 }

@@ -10,6 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/internal/naming"
 )
 
 // checkStoreRollout is checkStoreChange for a StatefulSet whose pods may not run
@@ -23,7 +24,7 @@ func (pf preflight) checkStoreRollout(ctx context.Context, has, o Options) error
 	}
 	// kubectl applies the chart while the setup Job runs. Nothing is left to prevent.
 	running := o
-	running.readStorePods(&store.Spec.Template)
+	readStorePods(&running, &store.Spec.Template)
 	changes, err := changesStorePods(running, o)
 	if err != nil {
 		return err
@@ -33,7 +34,7 @@ func (pf preflight) checkStoreRollout(ctx context.Context, has, o Options) error
 		return nil
 	}
 	pods, err := kube.List[corev1.Pod](ctx, pf.api, o.Namespace, metav1.ListOptions{
-		LabelSelector: labelComponent + "=" + storeComponent,
+		LabelSelector: naming.LabelComponent + "=" + naming.StoreComponent,
 	})
 	if err != nil {
 		return fmt.Errorf("the API server %s: list the etcd Pods: %w", pf.api.Host, err)
@@ -43,13 +44,13 @@ func (pf preflight) checkStoreRollout(ctx context.Context, has, o Options) error
 		!slices.ContainsFunc(pods, func(p corev1.Pod) bool {
 			return isReady(&p) && p.Labels[appsv1.StatefulSetRevisionLabel] != current
 		}) {
-		templates, err := pf.api.revisions(ctx, o.Namespace, storeComponent)
+		templates, err := pf.api.revisions(ctx, o.Namespace, naming.StoreComponent)
 		if err != nil {
 			return err
 		}
 		if template, found := templates[current]; found {
 			has.Etcd.Workload = o.Etcd.Workload // Equal resources then keep their notation.
-			has.readStorePods(&template)
+			readStorePods(&has, &template)
 		}
 	}
 	return pf.checkStoreChange(ctx, has, o)
@@ -61,7 +62,7 @@ func (c *apiClient) withoutFailedAgents(
 	ctx context.Context, namespace string, nodes []corev1.Node,
 ) ([]corev1.Node, error) {
 	agents, err := kube.List[corev1.Pod](ctx, c, namespace, metav1.ListOptions{
-		LabelSelector: labelComponent + "=" + agentComponent,
+		LabelSelector: naming.LabelComponent + "=" + naming.AgentComponent,
 	})
 	if err != nil && !kube.Unreadable(err) {
 		return nil, fmt.Errorf("the API server %s: list the agents' Pods: %w", c.Host, err)

@@ -10,6 +10,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"causeway/internal/version"
+	"causeway/k8s/install/internal/jsontree"
+	"causeway/k8s/install/internal/naming"
 )
 
 // savedData has a directory for each release, with the objects that it really rendered.
@@ -61,7 +63,7 @@ func wantKept(t *testing.T, path string, before, after any) {
 
 func TestOptionsOfEveryReleaseOpenWhole(t *testing.T) {
 	eachSavedConfigMap(t, OptionsName, func(t *testing.T, release string, all map[string]corev1.ConfigMap) {
-		cluster := clusterOf(t, map[string]string{OptionsName: jsonText(all[OptionsName])})
+		cluster := clusterOf(t, map[string]string{OptionsName: jsontree.Text(all[OptionsName])})
 		o, err := cluster.Installed(t.Context(), all[OptionsName].Namespace)
 		if err != nil {
 			t.Fatal(err)
@@ -91,7 +93,7 @@ func TestOptionsOfEveryReleaseOpenWhole(t *testing.T) {
 		// A rollback reads what the upgrade has stored, and restores the previous release's settings.
 		stored.APIVersion = "v1"
 		stored.Kind = "ConfigMap"
-		o, err = clusterOf(t, map[string]string{OptionsName: jsonText(stored)}).Installed(t.Context(), stored.Namespace)
+		o, err = clusterOf(t, map[string]string{OptionsName: jsontree.Text(stored)}).Installed(t.Context(), stored.Namespace)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -145,10 +147,10 @@ func TestPodsOfThePreviousChartAreSupported(t *testing.T) {
 			Spec struct{ Template corev1.PodTemplateSpec }
 		}](t, document)
 		pod := workload.Spec.Template
-		if isSupported := templateMarks[pod.Labels[labelComponent]]; isSupported != nil {
+		if isSupported := templateMarks[pod.Labels[naming.LabelComponent]]; isSupported != nil {
 			checked++
 			if !isSupported(&pod.Spec) {
-				t.Errorf("the setup Job would reject its %s pods", pod.Labels[labelComponent])
+				t.Errorf("the setup Job would reject its %s pods", pod.Labels[naming.LabelComponent])
 			}
 		}
 	}

@@ -11,6 +11,7 @@ import (
 
 	"causeway/internal/helmvalues"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/internal/naming"
 )
 
 // ErrRejected means that [Cluster.Prepare] has changed nothing, because the
@@ -102,7 +103,7 @@ func (e helmError) Error() string {
 func (c *Cluster) deleteFinishedJobs(ctx context.Context, namespace string, report func(Step)) error {
 	kind := kube.OfKind("batch/v1", "Job")
 	kind.SetNamespace(namespace)
-	jobs, err := c.api.Resource(kind).List(ctx, metav1.ListOptions{LabelSelector: labelComponent + "=" + setupComponent})
+	jobs, err := c.api.Resource(kind).List(ctx, metav1.ListOptions{LabelSelector: naming.LabelComponent + "=" + naming.SetupComponent})
 	if err != nil {
 		return fmt.Errorf("the API server %s: list Jobs: %w", c.api.Host, err)
 	}

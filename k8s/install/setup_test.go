@@ -18,6 +18,7 @@ import (
 	"causeway/internal/dev/testenv"
 	"causeway/k8s/etcdkeeper"
 	"causeway/k8s/etcdkeeper/plan"
+	"causeway/k8s/install/internal/jsontree"
 	"causeway/k8s/install/internal/kube"
 )
 
@@ -154,7 +155,7 @@ func (r *releaseTest) recordVoters() {
 	}
 	r.must(nil, patchObject(r.Context(), r.admin.api,
 		&corev1.ConfigMap{Namespace: DefaultNamespace, Name: etcdkeeper.StateName},
-		map[string]any{"data": map[string]string{"state.json": jsonText(state)}}))
+		map[string]any{"data": map[string]string{"state.json": jsontree.Text(state)}}))
 }
 
 // addCalico makes the cluster look like one with Calico's VXLAN, without pod CIDRs.

@@ -9,14 +9,14 @@ import (
 // what the cluster had. One that never ran 0.6.0 gets the option, so that servers keep seeing the
 // same IPs.
 
-// peerIPsKey in the ConfigMap OptionsName says which IPs 0.6.0 showed. That version never writes it.
+// peerIPsKey in the ConfigMap naming.Options says which IPs 0.6.0 showed. That version never writes it.
 const (
 	peerIPsKey    = "peer-ips-0.6.0"
 	peerIPsOfNode = "node"
 	peerIPsOfPod  = "pod"
 )
 
-// previousInstall is what the ConfigMap OptionsName tells about 0.6.0. It is zero for a new installation.
+// previousInstall is what the ConfigMap naming.Options tells about 0.6.0. It is zero for a new installation.
 type previousInstall struct {
 	// isCurrent means that 0.6.0 has written the ConfigMap last.
 	isCurrent bool
@@ -34,7 +34,7 @@ func readPreviousInstall(stored *corev1.ConfigMap) previousInstall {
 	return previousInstall{isCurrent: true, showedPodIPs: !options.MasqueradePeers}
 }
 
-// storePrevious adds to the data of the ConfigMap OptionsName. A rollback leaves it as 0.6.0 writes it.
+// storePrevious adds to the data of the ConfigMap naming.Options. A rollback leaves it as 0.6.0 writes it.
 func (o *Options) storePrevious(data map[string]string) {
 	switch {
 	case !o.rollsBack && o.previous.showedPodIPs:

@@ -32,7 +32,7 @@ func (c *Cluster) chainedClosures(ctx context.Context, o Options, peers []api.Pe
 		lines = append(lines, "if your network routes pod IPs, as a shared VPC does, "+scoped+
 			" will no longer reach unexported pods at their real IPs; export the namespaces that are reached that way")
 	}
-	if !o.policyMode(nil).Enforces() {
+	if !policyModeOf(&o, nil).Enforces() {
 		return lines, nil
 	}
 
@@ -75,7 +75,7 @@ func identifiesClients(p *policy.Policy) bool {
 
 // pluginPolicyClosures names the primary CNI plugin's policies whose pods are isolated toward peers.
 func (c *Cluster) pluginPolicyClosures(ctx context.Context, o Options) (closures []string, err error) {
-	if !o.policyMode(nil).Enforces() {
+	if !policyModeOf(&o, nil).Enforces() {
 		return nil, nil
 	}
 

@@ -48,7 +48,7 @@ func (c *Cluster) policyClosures(ctx context.Context) (lines []string, err error
 
 // gatewayPolicyClosures names the policies that will restrict gateways.
 func (c *apiClient) gatewayPolicyClosures(ctx context.Context, o Options) (lines []string, err error) {
-	if !o.Gateway.Enabled || !o.policyMode(nil).Enforces() {
+	if !o.Gateway.Enabled || !policyModeOf(&o, nil).Enforces() {
 		return nil, nil
 	}
 
@@ -75,7 +75,7 @@ func (c *Cluster) deniedProbes(ctx context.Context, o Options) (lines []string, 
 		return nil, err
 	}
 	deniesHost := func(closure policy.Closure) bool { return closure.Closes == policy.ClosesOwnNode }
-	if !slices.ContainsFunc(policy.NewlyDenied(policies), deniesHost) || !o.policyMode(nil).Enforces() {
+	if !slices.ContainsFunc(policy.NewlyDenied(policies), deniesHost) || !policyModeOf(&o, nil).Enforces() {
 		return nil, nil
 	}
 	if o.Mode == ModeChained {

@@ -4,6 +4,8 @@ import (
 	"testing"
 
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+
+	"causeway/k8s/install/internal/jsontree"
 )
 
 func TestUninstallKeepsOtherControllersStatus(t *testing.T) {
@@ -35,7 +37,7 @@ func TestUninstallKeepsOtherControllersStatus(t *testing.T) {
 		o := &unstructured.Unstructured{Object: decoded[map[string]any](t,
 			"{metadata: {managedFields: ["+tc.managers+"]}, status: "+tc.status+"}")}
 		changed := removeOwnStatus(o)
-		if got := jsonText(o.Object["status"]); got != jsonText(decoded[any](t, tc.want)) || changed != (tc.status != tc.want) {
+		if got := jsontree.Text(o.Object["status"]); got != jsontree.Text(decoded[any](t, tc.want)) || changed != (tc.status != tc.want) {
 			t.Errorf("%s: got %s (changed: %t), want %s", name, got, changed, tc.want)
 		}
 	}

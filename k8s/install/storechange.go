@@ -55,7 +55,7 @@ func (pf preflight) checkNewMembers(ctx context.Context, has, o Options) error {
 	if err != nil {
 		return fmt.Errorf("the API server %s: list Nodes: %w", pf.api.Host, err)
 	}
-	if fit := len(chooseNodes(o.storeCandidates(nodes), o.Etcd.Members)); o.Etcd.Members > has.Etcd.Members && fit < o.Etcd.Members {
+	if fit := len(chooseNodes(storeCandidates(&o, nodes), o.Etcd.Members)); o.Etcd.Members > has.Etcd.Members && fit < o.Etcd.Members {
 		return tooFewNodes(fit, len(nodes), o.Etcd.Members)
 	}
 	return checkStoreNodes(nodes, Options{Etcd: Etcd{Nodes: added}})

@@ -11,6 +11,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"causeway/k8s/etcdkeeper"
+	"causeway/k8s/install/internal/naming"
 )
 
 func TestStoreKeepsItsMajority(t *testing.T) {
@@ -58,7 +59,7 @@ func TestMembersDoNotRestartWhenEtcdGrows(t *testing.T) {
 	if err := one.CheckChange(&three); err != nil {
 		t.Error(err)
 	}
-	if a, b := podOf(t, one, storeComponent), podOf(t, three, storeComponent); !reflect.DeepEqual(a, b) {
+	if a, b := podOf(t, one, naming.StoreComponent), podOf(t, three, naming.StoreComponent); !reflect.DeepEqual(a, b) {
 		t.Errorf("the pod template changes:\n%v\n%v", a, b)
 	}
 }

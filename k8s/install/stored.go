@@ -9,9 +9,14 @@ import (
 
 	"causeway/internal/installopt"
 	"causeway/internal/upgrade"
+	"causeway/k8s/install/internal/jsontree"
+	"causeway/k8s/install/internal/naming"
 )
 
-// optionsObject returns the ConfigMap OptionsName.
+// optionsKey in the ConfigMap naming.Options has the options.
+const optionsKey = "options.yaml"
+
+// optionsObject returns the ConfigMap naming.Options.
 func (o *Options) optionsObject() (*corev1.ConfigMap, error) {
 	stored, err := o.storedYAML()
 	if err != nil {
@@ -23,7 +28,7 @@ func (o *Options) optionsObject() (*corev1.ConfigMap, error) {
 		data[growsKey] = "true"
 	}
 	o.storePrevious(data)
-	return &corev1.ConfigMap{ObjectMeta: objectMeta(o.Namespace, OptionsName, ""), Data: data}, nil
+	return &corev1.ConfigMap{ObjectMeta: naming.ObjectMeta(o.Namespace, naming.Options, ""), Data: data}, nil
 }
 
 // The stored options are older than the chart, and the previous version must be able to read them.
@@ -41,11 +46,11 @@ var storedKeys = []string{"namespace", "helmRelease", "apiServer", "imagePullSec
 
 // storedYAML returns the options in their stored format.
 func (o *Options) storedYAML() ([]byte, error) {
-	t, err := treeOf(o.Values)
+	t, err := jsontree.Of(o.Values)
 	if err != nil {
 		return nil, err
 	}
-	own, err := treeOf(storedFields{o.Namespace, o.Release, o.APIServer.String(), o.ImagePullSecrets})
+	own, err := jsontree.Of(storedFields{o.Namespace, o.Release, o.APIServer.String(), o.ImagePullSecrets})
 	if err != nil {
 		return nil, err
 	}
@@ -53,9 +58,9 @@ func (o *Options) storedYAML() ([]byte, error) {
 
 	for _, option := range installopt.All {
 		if option.Stored == installopt.NotStored {
-			t.take(option.Value)
+			t.Take(option.Value)
 		} else if option.Stored != "" {
-			t.set(option.Stored, t.take(option.Value))
+			t.Set(option.Stored, t.Take(option.Value))
 		}
 	}
 
@@ -67,7 +72,7 @@ func (o *Options) storedYAML() ([]byte, error) {
 	return yaml.Marshal(t)
 }
 
-// parseStored returns the options in the ConfigMap OptionsName, of any release. unmarshal is
+// parseStored returns the options in the ConfigMap naming.Options, of any release. unmarshal is
 // yaml.UnmarshalStrict to reject unknown options, or else yaml.Unmarshal.
 func parseStored(stored *corev1.ConfigMap, unmarshal func([]byte, any, ...yaml.JSONOpt) error) (*Options, error) {
 	text := upgrade.InstallOptions([]byte(stored.Data[optionsKey]))
@@ -75,7 +80,7 @@ func parseStored(stored *corev1.ConfigMap, unmarshal func([]byte, any, ...yaml.J
 	if err := yaml.Unmarshal(text, &own); err != nil {
 		return nil, err
 	}
-	t, err := parseTree(text)
+	t, err := jsontree.Parse(text)
 	if err != nil {
 		return nil, err
 	}
@@ -85,15 +90,18 @@ func parseStored(stored *corev1.ConfigMap, unmarshal func([]byte, any, ...yaml.J
 	}
 	for _, option := range installopt.All {
 		if option.Stored != "" && option.Stored != installopt.NotStored {
-			t.set(option.Value, t.take(option.Stored))
+			t.Set(option.Value, t.Take(option.Stored))
 		}
 	}
 
 	o := &Options{Namespace: own.Namespace, Release: own.Release, previous: readPreviousInstall(stored)}
-	if err := unmarshal([]byte(jsonText(t)), &o.Values); err != nil {
+	if err := unmarshal([]byte(jsontree.Text(t)), &o.Values); err != nil {
 		return nil, err
 	}
 	o.APIServer = ParseAPIServer(own.APIServer)
 	o.ImagePullSecrets = own.ImagePullSecrets
 	return o, nil
 }
+
+// growsKey in the ConfigMap OptionsName holds Options.growsStore.
+const growsKey = "etcd-grows"

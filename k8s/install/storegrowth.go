@@ -11,12 +11,9 @@ import (
 // grown. A release's values simply omit the number. The CLI stores it with the other options, so
 // it must remember that nobody chose it, and must learn of the growth.
 
-// growsKey in the ConfigMap OptionsName holds Options.growsStore.
-const growsKey = "etcd-grows"
-
 // choosesMembers reports whether options that are not completed yet fix the number of members.
 // has holds the installed options, or is nil.
-func (o *Options) choosesMembers(has *Options) bool {
+func choosesMembers(o *Options, has *Options) bool {
 	if has == nil || o.Release != "" {
 		return o.Etcd.Members != 0 || len(o.Etcd.Nodes) > 0
 	}

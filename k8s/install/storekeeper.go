@@ -10,7 +10,7 @@ func (c *apiClient) keeper(namespace string) *etcdkeeper.Client {
 }
 
 // storeSpec returns what the controller makes of etcd. The template "causeway.etcdSpec" must agree.
-func (o *Options) storeSpec() etcdkeeper.Spec {
+func storeSpec(o *Options) etcdkeeper.Spec {
 	ports := o.Ports.WithDefaults()
 	members := o.Etcd.Members
 	if o.growsStore {

@@ -53,7 +53,7 @@ func (c *Cluster) PlaceStore(ctx context.Context, o *Options) error {
 	if err != nil {
 		return fmt.Errorf("the API server %s: list Nodes: %w", c.api.Host, err)
 	}
-	o.Etcd.Nodes = chooseNodes(o.storeCandidates(nodes), o.Etcd.Members)
+	o.Etcd.Nodes = chooseNodes(storeCandidates(o, nodes), o.Etcd.Members)
 	if n := len(o.Etcd.Nodes); n < o.Etcd.Members {
 		return tooFewNodes(n, len(nodes), o.Etcd.Members)
 	}
@@ -81,7 +81,7 @@ func (c *Cluster) fitStore(ctx context.Context, has, o *Options) (detected []str
 	if err != nil && !kube.Unreadable(err) {
 		return nil, fmt.Errorf("the API server %s: list Nodes: %w", c.api.Host, err)
 	}
-	eligible := o.storeCandidates(nodes)
+	eligible := storeCandidates(o, nodes)
 	if !store.Used() && has == nil {
 		if n := len(chooseNodes(eligible, installopt.DefaultMembers)); o.Etcd.Members == 0 && 0 < n && n < installopt.DefaultMembers {
 			o.Etcd.Members = 1
@@ -127,7 +127,7 @@ func tooFewNodes(fit, all, members int) error {
 
 // storeCandidates returns the nodes that etcd's node selector admits, without the
 // taints that it tolerates.
-func (o *Options) storeCandidates(nodes []corev1.Node) (eligible []corev1.Node) {
+func storeCandidates(o *Options, nodes []corev1.Node) (eligible []corev1.Node) {
 	for _, n := range nodes {
 		if selected, taints := o.Etcd.admits(&n); selected && k8s.UnsupportedNode(&n) == "" {
 			n.Spec.Taints = taints

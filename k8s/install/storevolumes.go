@@ -16,16 +16,12 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"causeway/k8s/etcdkeeper"
+	"causeway/k8s/install/internal/jsontree"
 	"causeway/k8s/install/internal/kube"
 )
 
 // This file prepares etcd's volumes and StatefulSet for the objects that Install or
 // Helm applies next.
-
-func isLarger(size string, than resource.Quantity) bool {
-	q, err := resource.ParseQuantity(size)
-	return err == nil && q.Cmp(than) > 0
-}
 
 // checkStoreData rejects options that do not fit the data that exists.
 func (c *apiClient) checkStoreData(ctx context.Context, o Options) error {
@@ -92,7 +88,7 @@ func (c *apiClient) prepareStore(ctx context.Context, o Options, report func(Ste
 		return err
 	}
 	setup := etcdkeeper.Setup{
-		Spec: o.storeSpec(), Pod: &set.Spec.Template.Spec, Size: resource.MustParse(o.Etcd.StorageSize),
+		Spec: storeSpec(&o), Pod: &set.Spec.Template.Spec, Size: resource.MustParse(o.Etcd.StorageSize),
 	}
 	if !setup.Spec.OnNodes && o.Release != "" {
 		err := preflight{api: c}.checkStorage(ctx, o)
@@ -181,7 +177,7 @@ func (c *apiClient) replaceClaimTemplates(ctx context.Context, wanted kube.Entry
 		return c.Explain(wanted, err)
 	}
 	// Give the fields back to their owners, or Helm's next apply would conflict.
-	patch := jsonText(map[string]any{"metadata": map[string]any{"managedFields": live.GetManagedFields()}})
+	patch := jsontree.Text(map[string]any{"metadata": map[string]any{"managedFields": live.GetManagedFields()}})
 	_, err = client.Patch(ctx, created.GetName(), types.MergePatchType, []byte(patch), metav1.PatchOptions{})
 	if err != nil {
 		return c.Explain(wanted, err)

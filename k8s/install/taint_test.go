@@ -15,6 +15,7 @@ import (
 
 	"causeway/internal/dev/testenv"
 	"causeway/k8s/boot"
+	"causeway/k8s/install/internal/naming"
 	"causeway/k8s/newnodes"
 	"causeway/k8s/objects"
 )
@@ -27,7 +28,7 @@ func TestOwnPodsTolerateStartupTaints(t *testing.T) {
 	}
 
 	for name, tolerations := range map[string][]corev1.Toleration{
-		"etcd": podOf(t, o, storeComponent).Spec.Tolerations, "controller": podOf(t, o, controllerComponent).Spec.Tolerations,
+		"etcd": podOf(t, o, naming.StoreComponent).Spec.Tolerations, "controller": podOf(t, o, naming.ControllerComponent).Spec.Tolerations,
 		"Jobs": check.Spec.Tolerations,
 	} {
 		for _, key := range []string{boot.TaintNotReady, boot.TaintNotReadyAutoscaler, boot.TaintCiliumNotReady} {

@@ -14,6 +14,7 @@ import (
 
 	"causeway/internal/wait"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/internal/naming"
 	"causeway/k8s/install/internal/podstatus"
 )
 
@@ -87,7 +88,7 @@ func (t podTest) run(ctx context.Context, o Options) error {
 // pods. Otherwise it also returns the taint that keeps them away.
 func (t podTest) chooseAgent(ctx context.Context, namespace string) (agent *corev1.Pod, taint string, err error) {
 	agents, err := kube.List[corev1.Pod](ctx, t.api, namespace, metav1.ListOptions{
-		LabelSelector: selectorText(agentComponent),
+		LabelSelector: selectorText(naming.AgentComponent),
 	})
 	if err != nil {
 		return nil, "", fmt.Errorf("list the agents' pods: %w", err)

@@ -9,6 +9,7 @@ import (
 	rbacv1 "k8s.io/api/rbac/v1"
 
 	"causeway/internal/ports"
+	"causeway/k8s/install/internal/jsontree"
 )
 
 func withUI(o *Options) {
@@ -46,7 +47,7 @@ func TestUIOptionsAreChecked(t *testing.T) {
 func TestUIIsClosedAndReadOnlyByDefault(t *testing.T) {
 	o := testOptions()
 	o.UI.Enabled = true
-	policy := jsonText(render(t, o)["NetworkPolicy "+o.Namespace+"/"+UIName])
+	policy := jsontree.Text(render(t, o)["NetworkPolicy "+o.Namespace+"/"+UIName])
 	if !strings.Contains(policy, `"policyTypes":["Ingress"]`) || strings.Contains(policy, `"ingress"`) {
 		t.Errorf("the NetworkPolicy admits something: %s", policy)
 	}

@@ -11,6 +11,7 @@ import (
 
 	"causeway/internal/installopt"
 	"causeway/internal/ports"
+	"causeway/k8s/install/internal/jsontree"
 )
 
 // UI configures the shared web UI. Its strings become flags of its command, without "ui-".
@@ -100,7 +101,7 @@ func (u UI) settings() (all []uiSetting) {
 }
 
 func (u UI) check() error {
-	if !u.Enabled && jsonText(u) != "{}" {
+	if !u.Enabled && jsontree.Text(u) != "{}" {
 		return errors.New("the flags that start with --ui- require --ui")
 	}
 	for _, s := range u.settings() {

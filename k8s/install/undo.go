@@ -10,6 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/internal/naming"
 )
 
 // needsNodeRestore reports whether agents have written CNI configurations to
@@ -17,7 +18,7 @@ import (
 // configured one may not exist.
 func (c *Cluster) needsNodeRestore(ctx context.Context, o *Options) (bool, error) {
 	pods, err := kube.List[corev1.Pod](ctx, c.api, o.Namespace, metav1.ListOptions{
-		LabelSelector: selectorText(agentComponent),
+		LabelSelector: selectorText(naming.AgentComponent),
 	})
 	if err != nil {
 		return false, fmt.Errorf("the agents' pods at %s: %w", c.api.Host, err)

@@ -18,6 +18,7 @@ import (
 
 	"causeway/internal/wait"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/internal/naming"
 	"causeway/k8s/install/internal/podstatus"
 )
 
@@ -71,7 +72,7 @@ type diagnosis struct {
 
 // waitFor polls one object until its pods are ready, and reports its progress.
 func (rw rolloutWaiter) waitFor(ctx context.Context, e kube.Entry, report func(Step)) error {
-	component := e.GetLabels()[labelComponent]
+	component := e.GetLabels()[naming.LabelComponent]
 	lastStatus := "no status seen"
 	var last diagnosis
 	for hopeful := time.Now(); ; {
@@ -88,7 +89,7 @@ func (rw rolloutWaiter) waitFor(ctx context.Context, e kube.Entry, report func(S
 			return fmt.Errorf("%s: %w while waiting for its pods; the rollout continues", e, ctx.Err())
 		case wait.Expired(ctx):
 			return fmt.Errorf("%s: not ready in time (%s): see more with kubectl -n %s describe pods -l %s=%s",
-				e, lastStatus, e.GetNamespace(), labelComponent, component)
+				e, lastStatus, e.GetNamespace(), naming.LabelComponent, component)
 		case err != nil:
 			return err
 		case done:
@@ -141,7 +142,7 @@ func (rw rolloutWaiter) poll(
 // diagnose lists an object's pods and their Events.
 func (rw rolloutWaiter) diagnose(ctx context.Context, e kube.Entry, component string) (diagnosis, error) {
 	pods, err := kube.List[corev1.Pod](ctx, rw.api, e.GetNamespace(), metav1.ListOptions{
-		LabelSelector: metav1.FormatLabelSelector(&metav1.LabelSelector{MatchLabels: selector(component)}),
+		LabelSelector: metav1.FormatLabelSelector(&metav1.LabelSelector{MatchLabels: naming.Selector(component)}),
 	})
 	if err != nil {
 		return diagnosis{}, fmt.Errorf("the pods of %s at %s: %w", e, rw.api.Host, err)
@@ -295,6 +296,6 @@ func ExplainAgents(ctx context.Context, cfg *rest.Config, namespace string) (ins
 		return false, ""
 	}
 
-	found, _ := c.rollouts.diagnose(ctx, kube.Entry{Unstructured: live}, agentComponent) // It is empty after an error.
+	found, _ := c.rollouts.diagnose(ctx, kube.Entry{Unstructured: live}, naming.AgentComponent) // It is empty after an error.
 	return true, found.why
 }

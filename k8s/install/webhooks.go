@@ -11,6 +11,7 @@ import (
 	klabels "k8s.io/apimachinery/pkg/labels"
 
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/internal/naming"
 )
 
 // webhookConfig is a part of a mutating or validating webhook configuration.
@@ -83,9 +84,9 @@ func (w webhook) blocksPods(namespace map[string]string, o Options) bool {
 		return false
 	}
 	for component, given := range map[string]map[string]string{
-		agentComponent: o.Agent.PodLabels, storeComponent: o.Etcd.PodLabels, controllerComponent: o.Controller.PodLabels,
+		naming.AgentComponent: o.Agent.PodLabels, naming.StoreComponent: o.Etcd.PodLabels, naming.ControllerComponent: o.Controller.PodLabels,
 	} {
-		if selects(w.ObjectSelector, klabels.Merge(given, labels(component))) {
+		if selects(w.ObjectSelector, klabels.Merge(given, naming.Labels(component))) {
 			return true
 		}
 	}

@@ -1,13 +1,17 @@
 package install
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
+	"regexp"
 	"strings"
 
 	"k8s.io/apimachinery/pkg/util/validation"
 
 	"causeway/identity/spiffe/svid"
+	"causeway/internal/installopt"
+	"causeway/k8s/install/internal/naming"
 )
 
 // WorkloadIdentity configures SVIDs for pods.
@@ -89,11 +93,34 @@ func (w WorkloadIdentity) check(mode string) error {
 	if _, err := svid.ParseTTL(w.TTL); err != nil {
 		return fmt.Errorf("--svid-ttl: %w", err)
 	}
-	if w.CASecret == WorkloadCAName || w.CASecret == AuthorityName {
+	if w.CASecret == naming.WorkloadCA || w.CASecret == naming.Authority {
 		return fmt.Errorf("--workload-ca-secret %s: Causeway uses that Secret itself; choose another name", w.CASecret)
 	}
 	if problems := validation.IsDNS1123Subdomain(w.CASecret); w.CASecret != "" && len(problems) > 0 {
 		return fmt.Errorf("--workload-ca-secret %q: %s", w.CASecret, strings.Join(problems, "; "))
+	}
+	return nil
+}
+
+// csiDriver returns the name of the volume's driver, or "" if there is none.
+func (w WorkloadIdentity) csiDriver() string {
+	if !w.Enabled || w.CSIDriver == svid.NoCSIDriver {
+		return ""
+	}
+	return cmp.Or(w.CSIDriver, svid.DefaultCSIDriver)
+}
+
+func (w WorkloadIdentity) checkVolume(mode string) error {
+	valid := func(pattern, value string) bool { return regexp.MustCompile(`^(` + pattern + `)?$`).MatchString(value) }
+	switch {
+	case !w.Enabled && (w.CSIDriver != "" || w.KubeletDir != ""):
+		return errors.New("--csi-driver and --kubelet-dir require --workload-identity")
+	case !valid(installopt.CSIDriverPattern, w.CSIDriver):
+		return fmt.Errorf("--csi-driver %q: want a lower-case DNS name of at most 63 characters, or none", w.CSIDriver)
+	case !valid(installopt.KubeletDirPattern, w.KubeletDir):
+		return fmt.Errorf("--kubelet-dir %q: want an absolute path without a final slash", w.KubeletDir)
+	case w.CSIDriver == svid.NoCSIDriver && mode == ModeChained:
+		return errors.New("--csi-driver none is not supported with --mode chained, where pods need the volume")
 	}
 	return nil
 }

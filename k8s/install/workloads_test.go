@@ -11,6 +11,8 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"causeway/internal/ports"
+	"causeway/k8s/install/internal/jsontree"
+	"causeway/k8s/install/internal/naming"
 )
 
 func withPorts(o *Options) {
@@ -35,9 +37,9 @@ func withWorkloads(o *Options) {
 func TestNoDefaultPortRemains(t *testing.T) {
 	o := testOptions()
 	withPorts(&o)
-	objects := jsonText(render(t, o))
+	objects := jsontree.Text(render(t, o))
 	for _, p := range o.Ports.Options() {
-		if strings.Contains(objects, ":"+jsonText(p.Default)) || !strings.Contains(objects, jsonText(*p.Port)) {
+		if strings.Contains(objects, ":"+jsontree.Text(p.Default)) || !strings.Contains(objects, jsontree.Text(*p.Port)) {
 			t.Errorf("ports.%s is not %d everywhere", p.Value, *p.Port)
 		}
 	}
@@ -52,19 +54,19 @@ func TestEveryPodHasItsComponentsSettings(t *testing.T) {
 		t.Fatal(err)
 	}
 	objects["undo"] = undo
-	settingsOf := map[string]string{agentComponent: "agent", undoComponent: "agent", storeComponent: "etcd"}
+	settingsOf := map[string]string{naming.AgentComponent: "agent", naming.UndoComponent: "agent", naming.StoreComponent: "etcd"}
 	pods := 0
 	for name, object := range objects {
 		var workload struct {
 			Spec struct{ Template *corev1.PodTemplateSpec }
 		}
-		if err := json.Unmarshal([]byte(jsonText(object)), &workload); err != nil || workload.Spec.Template == nil {
+		if err := json.Unmarshal([]byte(jsontree.Text(object)), &workload); err != nil || workload.Spec.Template == nil {
 			continue
 		}
 		pods++
 		pod := workload.Spec.Template.Spec
-		component := cmp.Or(settingsOf[workload.Spec.Template.Labels[labelComponent]], "controller")
-		tolerations := jsonText(pod.Tolerations)
+		component := cmp.Or(settingsOf[workload.Spec.Template.Labels[naming.LabelComponent]], "controller")
+		tolerations := jsontree.Text(pod.Tolerations)
 		if len(pod.ImagePullSecrets) != 1 || pod.NodeSelector["pool"] != component ||
 			!strings.Contains(tolerations, `"value":"`+component) ||
 			!strings.Contains(tolerations, corev1.TaintNodeNotReady) {
@@ -146,7 +148,7 @@ func TestPodOptionsAreStored(t *testing.T) {
 	withWorkloads(&o)
 	text := storedOf(t, o)
 	stored, err := parseStored(&corev1.ConfigMap{Data: map[string]string{optionsKey: text}}, yaml.UnmarshalStrict)
-	if err != nil || jsonText(podOf(t, o, agentComponent)) != jsonText(podOf(t, *stored, agentComponent)) ||
+	if err != nil || jsontree.Text(podOf(t, o, naming.AgentComponent)) != jsontree.Text(podOf(t, *stored, naming.AgentComponent)) ||
 		!reflect.DeepEqual(o.Ports, stored.Ports) {
 		t.Errorf("error %v; stored:\n%s", err, text)
 	}

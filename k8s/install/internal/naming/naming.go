@@ -8,11 +8,16 @@ const (
 	ModeChained = "chained"
 )
 
+// DefaultNamespace holds an installation unless the user chooses another.
+const DefaultNamespace = "causeway-system"
+
 // Names of objects.
 const (
 	Agent      = "causeway-agent"
 	Controller = "causeway-controller"
 	Authority  = "causeway-authority"
+	Options    = "causeway-install"
+	WorkloadCA = "causeway-workload-ca"
 )
 
 // Keys of the Secret Authority.

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"causeway/internal/installopt"
+	"causeway/k8s/install/internal/jsontree"
 )
 
 // Templates returns the named templates that copy values to where they are used.
@@ -64,7 +65,7 @@ func settingLine(o installopt.Option) string {
 
 	switch {
 	case o.AgentValue != nil:
-		return key + ": " + jsonText(o.AgentValue)
+		return key + ": " + jsontree.Text(o.AgentValue)
 	case o.AgentPrefix != "":
 		return fmt.Sprintf("%s: {{ print %q . | toJson }}", key, o.AgentPrefix)
 	}

@@ -3,7 +3,6 @@
 package valuesfile
 
 import (
-	"encoding/json"
 	"reflect"
 	"strings"
 
@@ -11,6 +10,7 @@ import (
 
 	"causeway/internal/helmvalues"
 	"causeway/internal/installopt"
+	"causeway/k8s/install/internal/jsontree"
 )
 
 const head = `# Generated from internal/installopt by go generate. Change it there.
@@ -45,7 +45,7 @@ func (g Generator) sectionYAML(section string, example bool) (text string) {
 		case o.Value != "":
 			value := g.chartDefault(o)
 			if example && o.Default != nil {
-				value = jsonText(o.Default)
+				value = jsontree.Text(o.Default)
 			} else if example && (o.Min > 0 || o.Schema != nil) {
 				value = "..." // The schema may reject the zero value.
 			}
@@ -62,13 +62,13 @@ func (g Generator) sectionYAML(section string, example bool) (text string) {
 func (g Generator) chartDefault(o installopt.Option) string {
 	switch t := g.TypeOf(o); {
 	case o.Chart != nil:
-		return jsonText(o.Chart)
+		return jsontree.Text(o.Chart)
 	case t.Kind() == reflect.Slice:
 		return "[]"
 	case t.Kind() == reflect.Map:
 		return "{}"
 	default:
-		return jsonText(reflect.Zero(t).Interface())
+		return jsontree.Text(reflect.Zero(t).Interface())
 	}
 }
 
@@ -93,12 +93,4 @@ func prefixLines(prefix, lines string) (text string) {
 		text += prefix + line
 	}
 	return text
-}
-
-func jsonText(value any) string {
-	text, err := json.Marshal(value)
-	if err != nil {
-		panic(err) // The defaults are constants.
-	}
-	return string(text)
 }
