@@ -53,6 +53,8 @@ const (
 	WorkloadIdentity = "workload-identity"
 	// Unsupported names a cluster's live nodes whose version is too old for this one.
 	Unsupported = "unsupported-version"
+	// NodeCIDR is a node to which the controller cannot give a usable pod CIDR.
+	NodeCIDR = "node-cidr"
 	// Other describes the IDs that this release does not know.
 	Other = "other"
 
@@ -74,8 +76,6 @@ const (
 	ClusterFailing = "cluster-failing"
 	// HostService is a server of "service expose" that clients cannot use.
 	HostService = "host-service"
-	// NodeCIDR is a node to which the controller cannot give a usable pod CIDR.
-	NodeCIDR = "node-cidr"
 	// Unresolved is a Service's DNS name for which pods get NXDOMAIN.
 	Unresolved = "name-not-resolved"
 	// UnknownField is a Gateway API object that is not fully served, because it

@@ -22,15 +22,15 @@ import (
 	"causeway/internal/helmvalues"
 )
 
-// Problem is one fault. ID, Code, Cluster and Subject identify it: they stay the same
-// while it lasts, and are the same on all nodes that see it.
+// Problem is one fault.
 type Problem struct {
 	// ID is one of the constants in kinds.go, and Code one of the codes there, or empty.
 	ID, Code string
 	// Cluster is set if the problem is about reaching that cluster, its nodes or its etcd.
 	Cluster string
 	Subject Subject
-	// Since is when it began, or zero if the producer does not know.
+	// Since is when it began, or zero if the producer does not know. The agent's table
+	// then dates it from the first status that had it.
 	Since time.Time
 	// Cause is the fault from which it follows, if the producer knows one.
 	Cause Cause
@@ -39,6 +39,18 @@ type Problem struct {
 	// Detail says what is wrong, with the evidence.
 	Detail string
 	Remedy Remedy
+}
+
+// Key identifies a problem. It stays the same while the fault lasts, and is the same on all
+// nodes that see it. It leaves out the detail, whose numbers and errors change.
+type Key struct {
+	id, code, cluster string
+	subject           Subject
+}
+
+// Key returns the problem's ID, Code, Cluster and Subject.
+func (p Problem) Key() Key {
+	return Key{id: p.ID, code: p.Code, cluster: p.Cluster, subject: p.Subject}
 }
 
 // Subject is the thing that has a problem. It is empty for the node as a whole.

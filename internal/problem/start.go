@@ -58,20 +58,20 @@ type Latest struct {
 }
 
 // Set replaces the problems. One without a start continues the last pass's problem with
-// the same identity, or else begins now.
+// the same key, or else begins now.
 func (l *Latest) Set(found ...Problem) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
-	starts := map[identity]time.Time{}
+	starts := map[Key]time.Time{}
 	for _, p := range l.list {
-		starts[p.identity()] = p.Since
+		starts[p.Key()] = p.Since
 	}
 
 	l.list = nil
 	now := time.Now()
 	for _, p := range found {
-		switch since, continues := starts[p.identity()]; {
+		switch since, continues := starts[p.Key()]; {
 		case !p.Since.IsZero():
 		case continues:
 			p.Since = since
@@ -87,14 +87,4 @@ func (l *Latest) Problems() List {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.list[:len(l.list):len(l.list)]
-}
-
-// identity leaves out the detail, whose numbers and errors change while a fault lasts.
-type identity struct {
-	id, code, cluster string
-	subject           Subject
-}
-
-func (p Problem) identity() identity {
-	return identity{id: p.ID, code: p.Code, cluster: p.Cluster, subject: p.Subject}
 }

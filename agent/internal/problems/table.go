@@ -62,6 +62,9 @@ type Table struct {
 	mu           sync.Mutex
 	entries      []entry
 	acknowledged []string
+
+	problemAges ages[problem.Key]
+	peerAges    ages[peerState]
 }
 
 type entry struct {
@@ -104,7 +107,10 @@ func (t *Table) Report(s *api.Status) {
 	acknowledged := t.acknowledged
 	t.mu.Unlock()
 
-	for _, p := range evaluate(entries, s) {
+	found := evaluate(entries, s)
+	t.date(found)
+
+	for _, p := range found {
 		shown := api.ProblemOf(p)
 		switch {
 		case !problem.KindOf(p.ID).Limitation:

@@ -14,19 +14,22 @@ import (
 
 // withStateAges sets the peers' StateSince.
 func (s *Server) withStateAges(peers []api.Peer) []api.Peer {
+	seen := s.Problems.PeerStatesSeen(peers)
 	txn := s.read()
+
 	for i := range peers {
 		p := &peers[i]
 		switch records.State(p.State) {
 		case records.Joining, records.Left:
 			p.StateSince = p.Since
 		case records.Connected:
-			p.StateSince = p.Since
+			p.StateSince = latest(p.Since, seen[i])
 			if s.History != nil {
-				p.StateSince = latest(p.Since, s.History.PeerReturned(p.Name))
+				p.StateSince = latest(p.StateSince, s.History.PeerReturned(p.Name))
 			}
 		default:
-			p.StateSince = cmp.Or(s.peerLostSince(txn, p.Name), firstExpired(s.Now(), p.CertExpires, p.PeerCertExpires))
+			expired := firstExpired(s.Now(), p.CertExpires, p.PeerCertExpires)
+			p.StateSince = cmp.Or(s.peerLostSince(txn, p.Name), expired, seen[i])
 		}
 	}
 	return peers

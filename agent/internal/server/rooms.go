@@ -42,7 +42,10 @@ type Rooms struct {
 	Refusals *table.Refusals
 	Channels *peers.Channels
 	// Problems adds the node's problems to a status, with the state that its checks examine.
-	Problems interface{ Report(*api.Status) }
+	Problems interface {
+		Report(*api.Status)
+		PeerStatesSeen([]api.Peer) []time.Time
+	}
 
 	Datapath   Datapath
 	Encryption Encryption
