@@ -20,11 +20,13 @@ type limitationsPart struct {
 }
 
 func (p *limitationsPart) Start(_ context.Context, r *runner) error {
+	// Other features report limitations too, in any mode.
+	r.problems.Acknowledge(p.cfg.Acknowledge)
+
 	if !p.cfg.Cluster.Chained {
 		return nil
 	}
 	r.problems.RegisterAt(problems.Limitations, p.find)
-	r.problems.Acknowledge(p.cfg.Acknowledge)
 	return nil
 }
 
