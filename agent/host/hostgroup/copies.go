@@ -81,7 +81,7 @@ func Replace(ctx context.Context, print Printer) error {
 		}
 
 		if r.first() {
-			print("warning: the original has the group's CA too, so never start it again")
+			print.Warning("the original has the group's CA too, so never start it again")
 		} else if err := r.shedIdentity(ctx); err != nil {
 			return err
 		}

@@ -225,7 +225,7 @@ func (r *record) openFirewall(ctx context.Context, print Printer) error {
 	if err != nil || len(changes) == 0 {
 		return err
 	}
-	print("opening Causeway's ports in %s, for private networks", name)
+	print.Progress("opening Causeway's ports in %s, for private networks", name)
 	return r.changeFirewall(ctx, changes, func() error { return r.enter(r.Phase) })
 }
 
@@ -271,7 +271,7 @@ func (r *record) closeFirewall(ctx context.Context, print Printer) {
 	}
 	r.Undo = nil
 	if failed != nil {
-		print("warning: remove Causeway's rules from the host's firewall yourself: %v", failed)
+		print.Warning("remove Causeway's rules from the host's firewall yourself: %v", failed)
 	}
 }
 

@@ -105,7 +105,7 @@ func (f fakeFirewall) join(r *record, firewall string) error {
 
 func (f fakeFirewall) leave(r *record, want map[string]string) {
 	f.Helper()
-	r.closeFirewall(f.Context(), f.Errorf)
+	r.closeFirewall(f.Context(), Printer{Progress: f.Errorf, Warning: f.Errorf})
 	if got := f.rules(); !maps.Equal(got, want) {
 		f.Errorf("after leave, the rules are %q, want %q", got, want)
 	}

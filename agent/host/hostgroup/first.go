@@ -55,7 +55,7 @@ func (j *joiner) createGroup(ctx context.Context, t tokens.Token) error {
 	if err != nil {
 		return err
 	}
-	j.Print("creating the group %s at %s, with pod CIDRs %v and Service CIDRs %v",
+	j.Print.Progress("creating the group %s at %s, with pod CIDRs %v and Service CIDRs %v",
 		cfg.Cluster.Name, address, cfg.Cluster.PodCIDRs, cfg.Cluster.ServiceCIDRs)
 	if err := j.begin(id, ""); err != nil {
 		return err
@@ -113,13 +113,13 @@ func (j *joiner) planGroup(ctx context.Context, t tokens.Token, id string) (none
 		return none, err
 	}
 	if overlap := hiddenRoute(issuer.Cluster.Ranges(), routes); overlap != "" && !issuer.Cluster.ByAddress() {
-		j.Print("%s's CIDR %s, so it gets an alias here", t.Cluster, overlap)
+		j.Print.Progress("%s's CIDR %s, so it gets an alias here", t.Cluster, overlap)
 	}
 	j.introduced = issuer.Introduced
 	cfg.Gossip.Mesh = t.Mesh
 	if !issuer.Cluster.EncryptionMode().Covers(false) && cfg.Encryption.Mode == "" {
 		cfg.Encryption.Mode = issuer.Cluster.EncryptionMode()
-		j.Print("warning: %s does not encrypt its traffic, so this group does not either", t.Cluster)
+		j.Print.Warning("%s does not encrypt its traffic, so this group does not either", t.Cluster)
 	}
 	network := "udp4"
 	toward := issuer.Endpoint
@@ -139,7 +139,7 @@ func hasIPv6() bool {
 
 func (j *joiner) survey(ctx context.Context, t tokens.Token) (peering.Issuer, error) {
 	group := j.Config.Cluster.Name
-	j.Print("contacting %s", t.Cluster)
+	j.Print.Progress("contacting %s", t.Cluster)
 	issuer, err := peering.SurveyIssuer(ctx, t, group, j.Config.Transit.LoadProxy())
 	if unreachable, ok := errors.AsType[*peering.NoPathError](err); ok {
 		return issuer, fmt.Errorf("%w; %s", unreachable.Err, pathAdvice(t))
@@ -169,7 +169,7 @@ func (j *joiner) connect(ctx context.Context, t tokens.Token, repeated bool) err
 	if err := j.record.openFirewall(ctx, j.Print); err != nil {
 		return err
 	}
-	j.Print("starting the agent")
+	j.Print.Progress("starting the agent")
 	if err := start(ctx, j.services, j.record, j.record.services()...); err != nil {
 		return err
 	}
@@ -183,7 +183,7 @@ func (j *joiner) connect(ctx context.Context, t tokens.Token, repeated bool) err
 		missing = strings.Join(j.missingPeers(ctx), ",")
 	}
 	if wasConnected && missing == "" {
-		j.Print("already connected with %s, so the token and the options were not used", t.Cluster)
+		j.Print.Progress("already connected with %s, so the token and the options were not used", t.Cluster)
 		return nil
 	}
 
@@ -192,7 +192,7 @@ func (j *joiner) connect(ctx context.Context, t tokens.Token, repeated bool) err
 	awaitHealthy(ctx) // Connect reports what matters to it.
 	connected, err := j.useToken(ctx, admin, missing)
 	if !connected && wasConnected { // The group may have been connected in isolation.
-		j.Print("already connected with %s, which did not introduce %s: %v", t.Cluster, missing, err)
+		j.Print.Progress("already connected with %s, which did not introduce %s: %v", t.Cluster, missing, err)
 		return nil
 	}
 	if !connected {
@@ -201,13 +201,13 @@ func (j *joiner) connect(ctx context.Context, t tokens.Token, repeated bool) err
 
 	j.record.Missing = j.missingPeers(ctx)
 	if err != nil {
-		j.Print("warning: connected with %s, but not with all its peers: %v", t.Cluster, err)
+		j.Print.Warning("connected with %s, but not with all its peers: %v", t.Cluster, err)
 	} else if len(j.record.Missing) > 0 {
-		j.Print("warning: connected with %s, but not with %s: follow the advice above, and repeat this join",
+		j.Print.Warning("connected with %s, but not with %s: follow the advice above, and repeat this join",
 			t.Cluster, strings.Join(j.record.Missing, ", "))
 	}
 	for _, problem := range awaitHealthy(ctx) {
-		j.Print("warning: %s", problem)
+		j.Print.Warning("%s", problem)
 	}
 	return nil
 }

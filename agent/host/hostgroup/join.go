@@ -21,8 +21,10 @@ import (
 	"causeway/tunnel/host"
 )
 
-// Printer shows a line of progress.
-type Printer func(format string, args ...any)
+// Printer shows lines to the user.
+type Printer struct {
+	Progress, Warning func(format string, args ...any)
+}
 
 // Options configures [Join].
 type Options struct {
@@ -81,7 +83,7 @@ func Join(ctx context.Context, o Options) error {
 	case j.record.Phase == joined:
 		return err
 	}
-	j.Print("rolling back")
+	j.Print.Progress("rolling back")
 	if failed := remove(ctx, j.record, j.services, abandon, j.Print); failed != nil {
 		return fmt.Errorf("%w; the rollback failed too, so run clustermesh leave: %w", err, failed)
 	}
@@ -123,10 +125,10 @@ func (j *joiner) clearLeftovers(ctx context.Context) error {
 	case copied != nil && r.first(): // It may be the only backup of the group's CA.
 		return copied
 	case copied != nil:
-		j.Print("removing the state that was copied from %s, with its exposed servers; a failed join does not restore it", r.Node)
+		j.Print.Progress("removing the state that was copied from %s, with its exposed servers; a failed join does not restore it", r.Node)
 		return j.startOver(ctx, silently)
 	case r.Phase == incomplete:
-		j.Print("cleaning up after an interrupted join or leave")
+		j.Print.Progress("cleaning up after an interrupted join or leave")
 		return j.startOver(ctx, abandon)
 	}
 	return nil
@@ -245,9 +247,9 @@ func (j *joiner) finish() error {
 		return err
 	}
 	if _, plain := j.services.(*builtin); plain {
-		j.Print("warning: systemd is not running: have this host run \"clustermesh join --resume\" at boot")
+		j.Print.Warning("systemd is not running: have this host run \"clustermesh join --resume\" at boot")
 	}
-	j.Print("%s %s the group %s", r.Node, verb, r.Group)
+	j.Print.Progress("%s %s the group %s", r.Node, verb, r.Group)
 	return nil
 }
 
@@ -273,12 +275,12 @@ func resume(ctx context.Context, print Printer, admit func(*record, supervisor) 
 		return errors.Join(err, services.start(ctx, r, agentService))
 	}
 	if err := r.openFirewall(ctx, print); err != nil {
-		print("warning: %v", err) // At boot, the interface may have no address yet.
+		print.Warning("%v", err) // At boot, the interface may have no address yet.
 	}
 	if err := start(ctx, services, r, r.services()...); err != nil {
 		return err
 	}
-	print("%s is running in the group %s", r.Node, r.Group)
+	print.Progress("%s is running in the group %s", r.Node, r.Group)
 	return nil
 }
 

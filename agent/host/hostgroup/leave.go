@@ -35,7 +35,7 @@ func Leave(ctx context.Context, o LeaveOptions) error {
 			return errors.New("clustermesh join did not set up this host's agent: use clustermesh uninstall on " +
 				"Kubernetes, or stop it and run clustermesh prepare-node --undo --data-path")
 		}
-		o.Print("this host is in no group: nothing to do")
+		o.Print.Progress("this host is in no group: nothing to do")
 		return nil
 	}
 	services := findSupervisor()
@@ -43,14 +43,14 @@ func Leave(ctx context.Context, o LeaveOptions) error {
 		if err := remove(ctx, r, services, silently, o.Print); err != nil {
 			return fmt.Errorf("%w; fix that, and run clustermesh leave again", err)
 		}
-		o.Print("removed this copy of %s; the group %s was not changed", r.Node, r.Group)
+		o.Print.Progress("removed this copy of %s; the group %s was not changed", r.Node, r.Group)
 		return nil
 	}
 	if o.KeepState {
 		if err := restoreNetwork(context.WithoutCancel(ctx), r, services, o.Print); err != nil {
 			return err
 		}
-		o.Print("%s has stopped, but is still in the group %s: start it with clustermesh join --resume", r.Node, r.Group)
+		o.Print.Progress("%s has stopped, but is still in the group %s: start it with clustermesh join --resume", r.Node, r.Group)
 		return nil
 	}
 	if r.first() && r.Phase != incomplete {
@@ -63,7 +63,7 @@ func Leave(ctx context.Context, o LeaveOptions) error {
 		return fmt.Errorf("%w; fix that, and run clustermesh leave again", err)
 	}
 	_ = os.Remove(logFile) // It exists only without systemd. A failed join keeps it.
-	o.Print("%s has left the group %s", r.Node, r.Group)
+	o.Print.Progress("%s has left the group %s", r.Node, r.Group)
 	return nil
 }
 
@@ -129,9 +129,9 @@ func remove(ctx context.Context, r *record, services supervisor, how removal, pr
 	if !r.first() && credentials.Exist() {
 		switch err := forget(ctx, r, how == abandon); {
 		case errors.Is(err, nodecreds.ErrReplaced):
-			print("another machine is %s now, and stays in the group", r.Node)
+			print.Progress("another machine is %s now, and stays in the group", r.Node)
 		case err != nil:
-			print("warning: the group was not notified (%v): run clustermesh node forget %s on its first host", err, r.Node)
+			print.Warning("the group was not notified (%v): run clustermesh node forget %s on its first host", err, r.Node)
 		}
 	}
 
@@ -161,7 +161,7 @@ func restoreNetwork(ctx context.Context, r *record, services supervisor, print P
 	}
 	restored, err := r.restoreSysctls()
 	if !restored {
-		print("IP forwarding stays enabled until a reboot, because this host's bridges may need it")
+		print.Progress("IP forwarding stays enabled until a reboot, because this host's bridges may need it")
 	}
 	return err
 }
@@ -171,13 +171,13 @@ func disconnect(ctx context.Context, r *record, print Printer) {
 	defer admin.Close()
 	peers, err := currentPeers(ctx)
 	if err != nil && r.Phase == joined {
-		print("warning: the agent does not respond: run clustermesh disconnect %s in each of the group's peers", r.Group)
+		print.Warning("the agent does not respond: run clustermesh disconnect %s in each of the group's peers", r.Group)
 	}
 	for _, p := range peers {
 		if result, err := admin.Disconnect(ctx, p.Name, false); err != nil || (result.Known && !result.Told) {
-			print("warning: %s was not notified: run clustermesh disconnect %s there", p.Name, r.Group)
+			print.Warning("%s was not notified: run clustermesh disconnect %s there", p.Name, r.Group)
 		} else if result.Known {
-			print("disconnected from %s", p.Name)
+			print.Progress("disconnected from %s", p.Name)
 		}
 	}
 }

@@ -44,7 +44,7 @@ func (j *joiner) asMember() (func(context.Context) error, error) {
 		return nil, fmt.Errorf("%s is the name of the group's first host: create a token for another name", i.node)
 	}
 	return func(ctx context.Context) error {
-		j.Print("contacting the group %s at %s", i.Cluster.Name, i.Server)
+		j.Print.Progress("contacting the group %s at %s", i.Cluster.Name, i.Server)
 		enter := j.enterGroup
 		if j.record != nil {
 			enter = j.reenterGroup
@@ -58,14 +58,14 @@ func (j *joiner) asMember() (func(context.Context) error, error) {
 		if err := j.record.openFirewall(ctx, j.Print); err != nil {
 			return err
 		}
-		j.Print("starting the agent")
+		j.Print.Progress("starting the agent")
 		if err := start(ctx, j.services, j.record, agentService); err != nil {
 			return err
 		}
-		j.Print("waiting for the group's peers")
+		j.Print.Progress("waiting for the group's peers")
 		problems, err := awaitPeers(ctx)
 		for _, problem := range problems {
-			j.Print("warning: %s", problem)
+			j.Print.Warning("%s", problem)
 		}
 		return err
 	}, nil
@@ -118,7 +118,7 @@ func (j *joiner) enterGroup(ctx context.Context, i invitation) error {
 	if err := enroll(ctx, &j.Config, j.Token, i.Server, address); err != nil {
 		return err
 	}
-	j.Print("admitted as %s at %s, with pod CIDRs %v", i.node, address, j.Config.Node.PodCIDRs)
+	j.Print.Progress("admitted as %s at %s, with pod CIDRs %v", i.node, address, j.Config.Node.PodCIDRs)
 	return j.configure()
 }
 
@@ -132,7 +132,7 @@ func (j *joiner) reenterGroup(ctx context.Context, i invitation) error {
 	r := j.record
 	err = enroll(ctx, &cfg, j.Token, i.Server, cfg.Node.Address)
 	if i.reusable && errors.Is(err, nodecreds.ErrRemoved) {
-		j.Print("this host was removed from the group while it was down, so it joins anew")
+		j.Print.Progress("this host was removed from the group while it was down, so it joins anew")
 		return j.enterAnew(ctx, i)
 	}
 	if err != nil {

@@ -9,7 +9,6 @@ import (
 	"net/netip"
 	"os"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -172,12 +171,12 @@ func onThisHost(cmd *cobra.Command, _ []string) error {
 }
 
 func progressOf(e *cli.Env) hostgroup.Printer {
-	return func(format string, args ...any) {
-		out := e.Out
-		if strings.HasPrefix(format, "warning:") {
-			out = e.Err
-		}
-		fmt.Fprintln(out, render.Printable(cli.HideTokens(fmt.Sprintf(format, args...))))
+	line := func(format string, args ...any) string {
+		return render.Printable(cli.HideTokens(fmt.Sprintf(format, args...)))
+	}
+	return hostgroup.Printer{
+		Progress: func(format string, args ...any) { fmt.Fprintln(e.Out, line(format, args...)) },
+		Warning:  func(format string, args ...any) { fmt.Fprintln(e.Err, "warning:", line(format, args...)) },
 	}
 }
 
