@@ -2,7 +2,6 @@ package peering
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net"
 	"slices"
@@ -39,7 +38,7 @@ func (n *internet) streamThrough(ctx context.Context, from *site, hub, name, ser
 	}
 	offered := slices.ContainsFunc(to.node.TransitGuests(), func(g tokens.Guest) bool { return g.Hub == hub })
 	if p := to.record(self); p.Hub() != hub && (service != ServiceAPI || !offered) {
-		return nil, errors.New(transit.NoOffer)
+		return nil, transit.ErrNoOffer
 	}
 	return dialLoopback(ctx, map[string]string{ServiceAPI: to.endpoint, ServiceStore: to.store}[service])
 }

@@ -2,7 +2,6 @@ package peering
 
 import (
 	"errors"
-	"strings"
 
 	"google.golang.org/grpc/codes"
 
@@ -48,7 +47,7 @@ func contactFailed(self, peer string, left bool, err error) *declaration.Standin
 
 // hubContactFailed is contactFailed for a stream that did not get through a hub.
 func hubContactFailed(self, peer string, left bool, err *peernet.HubError) *declaration.Standing {
-	switch noOffer := strings.Contains(err.Error(), transit.NoOffer); {
+	switch noOffer := errors.Is(err, transit.ErrNoOffer); {
 	case noOffer && left:
 		return declaration.NewStanding(declaration.ReasonPeerDisconnected, "cluster %s has disconnected this cluster: to reconnect, "+
 			"create the Peering %s there; otherwise delete this one", peer, self)

@@ -16,6 +16,7 @@ import (
 	"causeway/clustermesh/peering/internal/peernet"
 	"causeway/clustermesh/peering/internal/rpc"
 	"causeway/clustermesh/peering/records"
+	"causeway/tunnel/transit"
 )
 
 // Connections to a peer's etcd and peering API, on any path. TLS is always end to
@@ -67,7 +68,7 @@ func (c *agentClient) dialTransit(ctx context.Context, cluster, service, address
 		c.directory.mu.Lock()
 		c.directory.last = "" // another agent may have a link
 		c.directory.mu.Unlock()
-		return nil, errors.New(nodelink.Sanitize(status.Convert(err).Message()))
+		return nil, fromEgressStatus(err)
 	}
 	near, far := net.Pipe()
 	go func() { // until the caller closes its end
@@ -76,6 +77,30 @@ func (c *agentClient) dialTransit(ctx context.Context, cluster, service, address
 	}()
 	return near, nil
 }
+
+// egressStatus is an agent's response if it cannot open a stream.
+func egressStatus(err error) error {
+	if errors.Is(err, transit.ErrNoOffer) {
+		return status.Error(codes.NotFound, err.Error())
+	}
+	return status.Error(codes.Aborted, err.Error())
+}
+
+// fromEgressStatus is the inverse of [egressStatus].
+func fromEgressStatus(err error) error {
+	s := status.Convert(err)
+	text := nodelink.Sanitize(s.Message())
+	if s.Code() == codes.NotFound || noOfferFrom06(text) {
+		return noOfferError(text)
+	}
+	return errors.New(text)
+}
+
+// noOfferError is [transit.ErrNoOffer] in an agent's words.
+type noOfferError string
+
+func (e noOfferError) Error() string { return string(e) }
+func (e noOfferError) Unwrap() error { return transit.ErrNoOffer }
 
 type egressStream interface {
 	Send(*rpc.EgressMessage) error
@@ -124,7 +149,7 @@ func (e egressServer) Open(stream grpc.BidiStreamingServer[rpc.EgressMessage, rp
 	}
 	conn, err := e.cfg.DialTransit(ctx, to.GetCluster(), to.GetService(), to.GetAddress())
 	if err != nil {
-		return status.Error(codes.Aborted, err.Error())
+		return egressStatus(err)
 	}
 	if err := stream.Send(&rpc.EgressMessage{}); err != nil {
 		conn.Close()

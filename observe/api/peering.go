@@ -186,10 +186,11 @@ type Plane struct {
 	Code string `json:"code,omitempty"`
 }
 
-// Values of Peer.State that are no problem.
+// Values of Peer.State that programs act on.
 const (
-	PeerConnected = "connected"
-	PeerLeft      = "left"
+	PeerConnected    = "connected"
+	PeerNotConnected = "not connected"
+	PeerLeft         = "left"
 )
 
 // Peer is this node's current view of a peer cluster.

@@ -50,9 +50,9 @@ const (
 	Onward Service = "onward"
 )
 
-// NoOffer is in the error of a stream to a cluster that has not agreed to be
-// reached through the hub. Only text crosses all the processes on the way.
-const NoOffer = "accepts no new cluster through the hub"
+// ErrNoOffer is in the error of a stream to a cluster that has not agreed to be
+// reached through the hub.
+var ErrNoOffer = wire.ErrNoOffer
 
 // Target is the destination of a stream.
 type Target struct {

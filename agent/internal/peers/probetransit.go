@@ -138,7 +138,7 @@ func streamCause(peer records.Peer, err error) string {
 		return fmt.Sprintf("the transit nodes of %s cannot reach its etcd, "+
 			"or this node cannot reach TCP transit.clusterPort (default %d) of its own transit nodes",
 			peer.Name(), transit.DefaultClusterPort)
-	case strings.Contains(err.Error(), transit.NoOffer):
+	case errors.Is(err, transit.ErrNoOffer):
 		// The response is not authenticated, so it cannot end the connection.
 		return fmt.Sprintf("according to the hub %s, cluster %s has disconnected this cluster or was rebuilt: "+
 			"if clustermesh peers there confirms that, run %s",

@@ -12,7 +12,7 @@ import (
 
 func TestCauseOfAStreamThroughAHub(t *testing.T) {
 	peer := records.Peer{Cluster: identity.ClusterInfo{Name: "north"}, Transit: &records.Transit{Hub: "east"}}
-	if cause := streamCause(peer, errors.New(transit.NoOffer)); !strings.Contains(cause, "disconnect north") {
+	if cause := streamCause(peer, transit.ErrNoOffer); !strings.Contains(cause, "disconnect north") {
 		t.Errorf("a peer without a record of this cluster has the cause %q", cause)
 	}
 	if cause := streamCause(peer, errors.New("the hub east relays too many streams to north")); cause != "" {

@@ -143,7 +143,7 @@ func (p *Peers) describe(c *Channel, overview gossip.Overview, includeRemote boo
 			addReason("connecting: traffic has not been verified in both directions yet")
 		}
 	case len(out.Why) > 0:
-		out.State = "not connected"
+		out.State = api.PeerNotConnected
 	default:
 		out.State = string(records.Connected)
 	}

@@ -60,7 +60,7 @@ func withTransit(peers []api.Peer, status *transit.Status) []api.Peer {
 		p.Why = []string{fmt.Sprintf("the transit link is down, so the state of its nodes is unknown: %s",
 			cmp.Or(p.Transit.Error, "no link responds"))}
 		if p.State == string(records.Connected) {
-			p.State = "not connected"
+			p.State = api.PeerNotConnected
 		}
 	}
 	return peers

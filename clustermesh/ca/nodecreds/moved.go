@@ -35,8 +35,8 @@ func (s *Service) releaseMachine(ctx context.Context, g Grant, revision int64, w
 
 	what := wanted.overlap(kept.Claims)
 	if what != "" && wanted.Temporary.applies() && wanted.overlap(Claims{PodCIDRs: g.PodCIDRs}) != "" {
-		return fmt.Errorf("%w, and its %s now belongs to node %s: repeat clustermesh join with the group token",
-			ErrRemoved, what, g.Node)
+		return &explained{kind: ErrRemoved, rest: fmt.Sprintf(
+			", and its %s now belongs to node %s: repeat clustermesh join with the group token", what, g.Node)}
 	}
 	if what != "" {
 		return denied("the %s belongs to node %s; if that node is gone, run clustermesh node forget %[2]s", what, g.Node)
@@ -83,7 +83,7 @@ func (s *Service) removeCaller(ctx context.Context, node string) error {
 		return err
 	}
 	if running && entry.Address != callerAddress(ctx) {
-		return fmt.Errorf("%w: node %s is running at %s", ErrReplaced, node, entry.Address)
+		return &explained{kind: ErrReplaced, rest: fmt.Sprintf(": node %s is running at %s", node, entry.Address)}
 	}
 
 	return s.remove(ctx, node)

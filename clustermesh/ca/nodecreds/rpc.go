@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"strings"
 
 	"google.golang.org/grpc"
@@ -52,17 +51,34 @@ func (s *Service) Register(server grpc.ServiceRegistrar) {
 	}}, s)
 }
 
+// explained is [ErrRemoved] or [ErrReplaced] with the rest of its sentence. A gRPC status
+// has the kind as its code, and the rest as its message.
+type explained struct {
+	kind error
+	rest string
+}
+
+func (e *explained) Error() string { return e.kind.Error() + e.rest }
+func (e *explained) Unwrap() error { return e.kind }
+
+// denial is any other rejection, in the server's words.
+type denial string
+
+func (d denial) Error() string { return string(d) }
+func (d denial) Unwrap() error { return nodeapi.ErrDenied }
+
 func method[T any](path string, handle func(context.Context, T) (any, error)) grpc.MethodDesc {
 	call := func(ctx context.Context, message any) (any, error) {
 		var request T
 		if json.Unmarshal(message.(*wrapperspb.BytesValue).GetValue(), &request) != nil {
 			return nil, status.Error(codes.InvalidArgument, "the request is not valid JSON")
 		}
-		switch response, err := handle(ctx, request); {
-		case errors.Is(err, ErrRemoved):
-			return nil, status.Error(codes.NotFound, strings.TrimPrefix(err.Error(), ErrRemoved.Error()))
-		case errors.Is(err, ErrReplaced):
-			return nil, status.Error(codes.AlreadyExists, strings.TrimPrefix(err.Error(), ErrReplaced.Error()))
+		response, err := handle(ctx, request)
+		switch e, ok := errors.AsType[*explained](err); {
+		case ok && e.kind == ErrRemoved:
+			return nil, status.Error(codes.NotFound, e.rest)
+		case ok && e.kind == ErrReplaced:
+			return nil, status.Error(codes.AlreadyExists, e.rest)
 		case errors.Is(err, nodeapi.ErrDenied):
 			return nil, status.Error(codes.PermissionDenied, err.Error())
 		case err != nil:
@@ -108,11 +124,11 @@ func (c Client) call(ctx context.Context, path string, request, response any) er
 	case codes.OK:
 		return json.Unmarshal(out.GetValue(), response)
 	case codes.PermissionDenied, codes.Unauthenticated:
-		return fmt.Errorf("%w: %s", nodeapi.ErrDenied, strings.TrimPrefix(s.Message(), "denied: "))
+		return denial(s.Message())
 	case codes.NotFound:
-		return fmt.Errorf("%w%s", ErrRemoved, s.Message())
+		return &explained{kind: ErrRemoved, rest: s.Message()}
 	case codes.AlreadyExists:
-		return fmt.Errorf("%w%s", ErrReplaced, s.Message())
+		return &explained{kind: ErrReplaced, rest: s.Message()}
 	case codes.Unimplemented:
 		return errors.New("the controller does not run with --node-credentials")
 	default:

@@ -74,6 +74,10 @@ type Record struct {
 	Detail string
 }
 
+// Expired is in the Detail of each failure that an expired certificate causes. It is the word
+// of crypto/x509 and crypto/tls, whose errors a record has only as text.
+const Expired = "expired"
+
 // Limits of a record's fields. Longer ones are truncated.
 const (
 	maxName    = 255

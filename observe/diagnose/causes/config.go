@@ -177,7 +177,7 @@ func (d *diagnosis) checkNetwork() {
 		case !clusters[p.Name]:
 		case d.agentsDown(p.Name):
 			d.reportAgentsDown(p.Name)
-		case p.State == "not connected":
+		case p.State == api.PeerNotConnected:
 			d.state(PeerDisconnected, Degraded, independent, d.subject,
 				fmt.Sprintf("cluster %s is not connected: %s", p.Name, strings.Join(p.Why[:min(1, len(p.Why))], "")),
 				"run clustermesh troubleshoot "+p.Name)

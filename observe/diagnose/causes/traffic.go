@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"causeway/lb/outcome"
+	"causeway/lb/routing/proxyrecord"
 	"causeway/observe/flow"
 )
 
@@ -230,8 +231,7 @@ func (d *diagnosis) byReason(a *attempt) finding {
 	}
 	if fix, ok := tlsFixes[reason]; ok {
 		id := TLSFailed
-		// crypto/x509's error, crypto/tls's text for the alert, and a Secret's.
-		if strings.Contains(a.record.Detail, "expired") {
+		if strings.Contains(a.record.Detail, proxyrecord.Expired) {
 			id = CertificateExpired
 			fix = "renew the certificate, or correct the clock"
 		}

@@ -262,13 +262,13 @@ func (p *peer) serveRelayed(ctx context.Context, stream net.Conn, request wire.R
 		})()
 	case request.Service != string(transit.PeeringAPI):
 		h.drops.add(dropUnauthenticated, 1)
-		h.respond(stream, fmt.Errorf("cluster %s %s %s, and is not connected with %s through it",
-			h.self.Cluster, transit.NoOffer, p.cluster, wire.Printable(request.Cluster, 63)))
+		h.respond(stream, fmt.Errorf("cluster %s %w %s, and is not connected with %s through it",
+			h.self.Cluster, transit.ErrNoOffer, p.cluster, wire.Printable(request.Cluster, 63)))
 		return
 	case !t.hasOffer(p.cluster):
 		h.drops.add(dropUnauthenticated, 1)
-		h.respond(stream, fmt.Errorf("cluster %s %s %s: it needs an unused token from token create --via %[3]s, "+
-			"or a Peering with spec.via: %[3]s", h.self.Cluster, transit.NoOffer, p.cluster))
+		h.respond(stream, fmt.Errorf("cluster %s %w %s: it needs an unused token from token create --via %[3]s, "+
+			"or a Peering with spec.via: %[3]s", h.self.Cluster, transit.ErrNoOffer, p.cluster))
 		return
 	default:
 		defer p.guests.Add(-1)

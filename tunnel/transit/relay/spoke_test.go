@@ -80,7 +80,7 @@ func (n *node) awaitStream(target transit.Target) (conn net.Conn) {
 	return conn
 }
 
-func (n *node) awaitRejection(target transit.Target, text string) {
+func (n *node) awaitRejection(target transit.Target, text string) (rejection error) {
 	n.t.Helper()
 	testenv.Eventually(n.t, "a stream is rejected with: "+text, func() bool {
 		ctx, cancel := context.WithTimeout(n.t.Context(), time.Second)
@@ -89,8 +89,10 @@ func (n *node) awaitRejection(target transit.Target, text string) {
 		if err == nil {
 			conn.Close()
 		}
+		rejection = err
 		return err != nil && strings.Contains(err.Error(), text)
 	})
+	return rejection
 }
 
 var (
@@ -115,7 +117,9 @@ func TestHubNeedsTheConsentOfAllThree(t *testing.T) {
 
 	// An offer opens the peering API, but neither etcd nor WireGuard.
 	s.connect(s.west, s.north)
-	s.client().awaitRejection(northEtcd, transit.NoOffer)
+	if err := s.client().awaitRejection(northEtcd, "accepts no new cluster"); !errors.Is(err, transit.ErrNoOffer) {
+		t.Errorf("the kind of the rejection is lost on the way: %v", err)
+	}
 	s.awaitState(t, transit.HubUp, "")
 	if s.client().reaches(s.north.nodes[0]) {
 		t.Error("a datagram reached a cluster that is not connected")

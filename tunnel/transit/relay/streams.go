@@ -3,6 +3,7 @@ package relay
 import (
 	"context"
 	"crypto/tls"
+	"errors"
 	"fmt"
 	"io"
 	"math/rand/v2"
@@ -104,6 +105,7 @@ func (h *hub) respond(conn net.Conn, failure error) bool {
 	response := wire.Response{Greeting: h.greeting()}
 	if failure != nil {
 		response.Error = wire.Printable(failure.Error(), 300)
+		response.NoOffer = errors.Is(failure, wire.ErrNoOffer)
 	}
 	return wire.WriteMessage(conn, response) == nil && failure == nil
 }

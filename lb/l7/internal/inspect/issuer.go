@@ -17,6 +17,7 @@ import (
 
 	"golang.org/x/time/rate"
 
+	"causeway/lb/routing/proxyrecord"
 	"causeway/policy/inspection"
 )
 
@@ -66,7 +67,7 @@ func (i *issuer) check(name string) error {
 	case i == nil:
 		return fmt.Errorf("%w: the node's inspection CA has not arrived", ErrUnavailable)
 	case time.Now().After(i.ca.NotAfter):
-		return fmt.Errorf("%w: the node's inspection CA has expired", ErrUnavailable)
+		return fmt.Errorf("%w: the node's inspection CA has %s", ErrUnavailable, proxyrecord.Expired)
 	case name == "":
 		return fmt.Errorf("%w: the client has sent no SNI, so no certificate can be issued", ErrUnavailable)
 	case !isHostname(name) || !inspection.Permits(i.ca, name):

@@ -17,6 +17,7 @@ import (
 
 	"golang.org/x/time/rate"
 
+	"causeway/lb/routing/proxyrecord"
 	"causeway/policy"
 	"causeway/policy/inspection"
 )
@@ -112,7 +113,7 @@ func (k *Keys) secret(use policy.SecretUse) (*secret, error) {
 	case s.Problem != "":
 		return nil, fmt.Errorf("%w: %s: %s", ErrUnavailable, use, s.Problem)
 	case s.Expired(time.Now()):
-		return nil, fmt.Errorf("%w: %s has expired", ErrUnavailable, use)
+		return nil, fmt.Errorf("%w: %s has %s", ErrUnavailable, use, proxyrecord.Expired)
 	default:
 		return s, nil
 	}

@@ -26,6 +26,9 @@ const (
 // ErrRejected means that a transit node does not know the dialer's key.
 var ErrRejected = errors.New("the transit node rejected the key")
 
+// ErrNoOffer means that a cluster has not agreed to be reached through a hub.
+var ErrNoOffer = errors.New(noOfferText)
+
 // KeyIDOf returns the key that a ClientHello's server name selects.
 func KeyIDOf(serverName string) (id KeyID, ok bool) {
 	text, ok := strings.CutSuffix(serverName, nameSuffix)
@@ -96,7 +99,19 @@ type Request struct {
 type Response struct {
 	Greeting
 	Error string `json:"error,omitempty"`
+	// NoOffer is true if Error wraps [ErrNoOffer].
+	NoOffer bool `json:"noOffer,omitempty"`
 }
+
+// refusal is the error in a Response.
+type refusal struct {
+	text    string
+	noOffer bool
+}
+
+func (r *refusal) Error() string { return r.text }
+
+func (r *refusal) Is(target error) bool { return r.noOffer && target == ErrNoOffer }
 
 // WriteMessage sends a Request or Response.
 func WriteMessage(w io.Writer, message any) error {
@@ -140,7 +155,7 @@ func Ask(ctx context.Context, conn net.Conn, request Request) (Greeting, error) 
 	case !stop():
 		err = ctx.Err()
 	case err == nil && response.Error != "":
-		err = errors.New(Printable(response.Error, 300))
+		err = &refusal{text: Printable(response.Error, 300), noOffer: response.NoOffer || noOfferFrom06(response.Error)}
 	}
 	if err != nil {
 		conn.Close()
