@@ -16,16 +16,17 @@ import (
 	"causeway/clustermesh/table/tabletest"
 	"causeway/identity"
 	"causeway/k8s/install"
+	"causeway/k8s/install/options"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 // The agent accepts the configuration that the installer generates.
 func TestInstalledConfigIsTaken(t *testing.T) {
-	o := install.Options{
+	o := options.Options{
 		ClusterName: "east", PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.1.0.0/16")},
 		ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("100.64.64.0/18")},
-		GlobalDNS: install.GlobalDNS{
+		GlobalDNS: options.GlobalDNS{
 			Zones: []string{"g.example.com"}, Addresses: []string{"192.0.2.53"}, NameServerPeers: []string{"west"},
 			TTL: "5s", Probe: true, ACMEDomain: "acme.example.com", RateLimit: -1, Resolvers: []string{"192.0.2.1"},
 			SkipDelegationCheck: true,

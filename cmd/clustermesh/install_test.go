@@ -12,13 +12,14 @@ import (
 	"strings"
 	"testing"
 
+	"sigs.k8s.io/yaml"
+
 	"causeway/agent"
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/clitest"
 	"causeway/identity"
 	"causeway/k8s/install"
-
-	"sigs.k8s.io/yaml"
+	"causeway/k8s/install/options"
 )
 
 // emptyCluster starts an API server that has only Service CIDRs, and returns a
@@ -103,13 +104,13 @@ func configOf(t *testing.T, manifest string) (cfg agent.Config) {
 // Values must reach agents unchanged, although YAML gives many of them a special meaning.
 func TestInstallOptionsReachAgentConfig(t *testing.T) {
 	kubeconfig := emptyCluster(t)
-	options := []string{"--cluster-name=on", "--cluster-name=123", "--cluster-name=null", "--cluster-name=1e3", "--cluster-id=7", "--pod-cidr=fd00:1::/48", "--service-cidr=fd00:2::/112"}
-	for _, mode := range []string{install.ModeCNI, install.ModeChained} {
+	flags := []string{"--cluster-name=on", "--cluster-name=123", "--cluster-name=null", "--cluster-name=1e3", "--cluster-id=7", "--pod-cidr=fd00:1::/48", "--service-cidr=fd00:2::/112"}
+	for _, mode := range []string{options.ModeCNI, options.ModeChained} {
 		for _, encryption := range []identity.Encryption{identity.EncryptAll, identity.EncryptInterCluster, identity.EncryptOff} {
-			options = append(options, "--mode="+mode+" --encryption="+string(encryption))
+			flags = append(flags, "--mode="+mode+" --encryption="+string(encryption))
 		}
 	}
-	for _, option := range options {
+	for _, option := range flags {
 		args := []string{"install", "--kubeconfig", kubeconfig, "--context", "east", "--dry-run", "-o", "yaml", "--api-server", "192.0.2.1:6443"}
 		if !strings.Contains(option, "cidr") {
 			args = append(args, "--pod-cidr=10.1.0.0/16")
@@ -128,7 +129,7 @@ func TestInstallOptionsReachAgentConfig(t *testing.T) {
 			has := map[string]string{
 				"--cluster-name": cfg.Cluster.Name, "--cluster-id": fmt.Sprint(cfg.Cluster.ID), "--pod-cidr": fmt.Sprint(cfg.Cluster.PodCIDRs[0]),
 				"--service-cidr": fmt.Sprint(cfg.Cluster.ServiceCIDRs[0]), "--encryption": string(cfg.Encryption.Mode),
-				"--mode": map[bool]string{false: install.ModeCNI, true: install.ModeChained}[cfg.Cluster.Chained],
+				"--mode": map[bool]string{false: options.ModeCNI, true: options.ModeChained}[cfg.Cluster.Chained],
 			}[name]
 			if has != want {
 				t.Errorf("%s: agents read %q", part, has)

@@ -17,6 +17,7 @@ import (
 
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/k8s/install"
+	"causeway/k8s/install/options"
 	"causeway/observe/api"
 )
 
@@ -89,7 +90,7 @@ func TestControllerProbe(t *testing.T) {
 
 // The installed probes are cheap, and are valid commands.
 func TestInstalledProbes(t *testing.T) {
-	o := install.Options{ClusterName: "east"}
+	o := options.Options{ClusterName: "east"}
 	o.SetDefaults()
 	objects, err := install.Objects(o)
 	if err != nil {

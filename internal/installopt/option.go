@@ -2,8 +2,8 @@
 // flags, the chart's values and schema, the agents' configuration, messages for
 // Helm users, the rollback check and the reference page derive from [All].
 //
-// The list is generated from the options' declarations in package k8s/install, so that
-// agents can use it without importing the installer. It reaches their fields by reflection.
+// The list is generated from the options' declarations in package k8s/install/options, so
+// that agents can use it without importing the installer. It reaches their fields by reflection.
 package installopt
 
 import (

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"causeway/k8s/install/options"
 	"causeway/k8s/objects"
 	"causeway/lb/gateway"
 	"causeway/lb/routing"
@@ -21,13 +22,13 @@ var (
 
 // restrictions returns the Service ports to which some kinds give an access control. It reads no
 // Secrets: a control without its Secret restricts the same ports.
-func (c *apiClient) restrictions(ctx context.Context, has Options, kinds []string) ([]gateway.Restriction, error) {
+func (c *apiClient) restrictions(ctx context.Context, has options.Options, kinds []string) ([]gateway.Restriction, error) {
 	reader, err := objects.NewReader(c.Config)
 	if err != nil {
 		return nil, err
 	}
 
-	translator := gateway.New(gateway.Config{Chained: has.Mode == ModeChained})
+	translator := gateway.New(gateway.Config{Chained: has.Mode == options.ModeChained})
 	found := false
 	for _, kind := range slices.Concat(kinds, []string{routing.KindService, "ServiceImport"}) {
 		if kind == routing.KindService && !found {
@@ -68,7 +69,7 @@ func nameSome(names []string) string {
 }
 
 // checkGatewayRemoval rejects a change that would open the Services that mesh routes restrict.
-func (c *apiClient) checkGatewayRemoval(ctx context.Context, has, o Options) error {
+func (c *apiClient) checkGatewayRemoval(ctx context.Context, has, o options.Options) error {
 	if !has.Gateway.Enabled || o.Gateway.Enabled {
 		return nil
 	}

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"causeway/k8s/install/options"
 	"causeway/k8s/rollback"
 )
 
@@ -28,9 +29,9 @@ func TestGatewayStaysWhileRoutesRestrictServices(t *testing.T) {
 		target, fields string
 		rejected       bool
 	}{{"HTTPRoute", password, true}, {"HTTPRoute", "hsts: {}", false}, {"Service", password, false}} {
-		has := Options{Namespace: "causeway", Gateway: Gateway{Enabled: true}}
+		has := options.Options{Namespace: "causeway", Gateway: options.Gateway{Enabled: true}}
 
-		err := restrictedCluster(t, c.target, c.fields).api.checkGatewayRemoval(t.Context(), has, Options{})
+		err := restrictedCluster(t, c.target, c.fields).api.checkGatewayRemoval(t.Context(), has, options.Options{})
 		if (err != nil) != c.rejected || (err != nil && !strings.Contains(err.Error(), "shop/pay port http (HTTPRoute shop/pay)")) {
 			t.Errorf("%+v: removing the gateway: %v", c, err)
 		}
@@ -42,7 +43,7 @@ func TestControlsThat06Ignores(t *testing.T) {
 	api := restrictedCluster(t, "Service", password).api
 
 	for _, enabled := range []bool{false, true} {
-		o := Options{Gateway: Gateway{Enabled: enabled}}
+		o := options.Options{Gateway: options.Gateway{Enabled: enabled}}
 		lines, err := api.controlClosures(t.Context(), o)
 		text := strings.Join(lines, "")
 		if err != nil || strings.Contains(text, "without the gateway: "+named) == enabled ||
@@ -84,7 +85,7 @@ func TestUpgradeNamesSettingsThatWillClose(t *testing.T) {
 
 	audiences, audiencesErr := api.audienceClosures(t.Context())
 	annotated, annotatedErr := api.annotationClosures(t.Context())
-	ingresses, ingressesErr := api.ingressClosures(t.Context(), Options{Gateway: Gateway{Enabled: true}})
+	ingresses, ingressesErr := api.ingressClosures(t.Context(), options.Options{Gateway: options.Gateway{Enabled: true}})
 
 	names := regexp.MustCompile(`shop/\w+`).FindAllString(fmt.Sprint(audiences, annotated, ingresses), -1)
 	if got := strings.Join(names, " "); got != "shop/any shop/db shop/edge shop/blog shop/office shop/secure shop/admin" {
@@ -100,7 +101,7 @@ func TestUpgradeNamesPoliciesThatWillRestrictGateways(t *testing.T) {
 		{` + head + `, metadata: {name: adds}, spec: {endpointSelector: {}, egress: [{}], enableDefaultDeny: {egress: false}}},
 		{` + head + `, metadata: {name: pods}, spec: {endpointSelector: {matchLabels: {app: a}}, ingress: [{}]}}]}`}).api
 
-	lines, err := api.gatewayPolicyClosures(t.Context(), Options{Gateway: Gateway{Enabled: true}})
+	lines, err := api.gatewayPolicyClosures(t.Context(), options.Options{Gateway: options.Gateway{Enabled: true}})
 	if len(lines) != 2 || !strings.Contains(lines[0], "lockdown will also restrict the clients") ||
 		!strings.Contains(lines[1], "dns will also restrict which backends") {
 		t.Errorf("got %q, %v", lines, err)

@@ -19,6 +19,7 @@ import (
 	"causeway/internal/ports"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/podnetwork"
+	"causeway/k8s/install/options"
 )
 
 // Findings holds the messages of [Cluster.Adapt] for the user.
@@ -36,8 +37,8 @@ func (f *Findings) detect(format string, args ...any) {
 // CNI plugin, nodes and storage. It changes only options that are unset, so it
 // must run before SetDefaults and Detect. With keepRouting, the user has chosen
 // RouteByAddress.
-func (c *Cluster) Adapt(ctx context.Context, o *Options, keepRouting bool) (f Findings, err error) {
-	if o.Mode != ModeChained {
+func (c *Cluster) Adapt(ctx context.Context, o *options.Options, keepRouting bool) (f Findings, err error) {
+	if o.Mode != options.ModeChained {
 		return f, nil
 	}
 	s, err := podnetwork.Take(ctx, c.api.Client)
@@ -63,7 +64,7 @@ func (c *Cluster) Adapt(ctx context.Context, o *Options, keepRouting bool) (f Fi
 	return f, c.adaptStore(ctx, s, o, &f)
 }
 
-func (c *Cluster) adaptAddresses(ctx context.Context, s podnetwork.Survey, o *Options, keepRouting bool, f *Findings) (err error) {
+func (c *Cluster) adaptAddresses(ctx context.Context, s podnetwork.Survey, o *options.Options, keepRouting bool, f *Findings) (err error) {
 	if err := c.detector.detectServiceCIDRs(ctx, o); err != nil {
 		return err
 	}
@@ -101,7 +102,7 @@ func (c *Cluster) adaptAddresses(ctx context.Context, s podnetwork.Survey, o *Op
 
 // clusterCIDRs returns the CIDRs from which Nodes get their pod CIDRs, or nil.
 func (det detector) clusterCIDRs(ctx context.Context, s podnetwork.Survey) ([]netip.Prefix, error) {
-	var kubeadm Options
+	var kubeadm options.Options
 	if err := det.readKubeadmConfig(ctx, &kubeadm); err != nil || len(kubeadm.PodCIDRs) > 0 {
 		return kubeadm.PodCIDRs, err
 	}
@@ -197,7 +198,7 @@ func (det detector) podRanges(ctx context.Context, s podnetwork.Survey, services
 
 // adaptPorts moves the tunnels off UDP ports that the CNI plugin uses. Nodes
 // announce these ports, so other clusters need not match them.
-func (c *Cluster) adaptPorts(ctx context.Context, o *Options, f *Findings) error {
+func (c *Cluster) adaptPorts(ctx context.Context, o *options.Options, f *Findings) error {
 	used, err := podnetwork.Ports(ctx, c.api.Client)
 	if err != nil {
 		return fmt.Errorf("find the CNI plugin's UDP ports at %s: %w", c.api.Host, err)
@@ -218,7 +219,7 @@ func (c *Cluster) adaptPorts(ctx context.Context, o *Options, f *Findings) error
 
 // adaptStore fits etcd into a small cluster, or one without a default
 // StorageClass. New EKS clusters are usually both.
-func (c *Cluster) adaptStore(ctx context.Context, s podnetwork.Survey, o *Options, f *Findings) error {
+func (c *Cluster) adaptStore(ctx context.Context, s podnetwork.Survey, o *options.Options, f *Findings) error {
 	eligible := storeCandidates(o, s.Nodes)
 	if n := len(chooseNodes(eligible, installopt.DefaultMembers)); o.Etcd.Members == 0 && 0 < n && n < installopt.DefaultMembers {
 		o.Etcd.Members = 1

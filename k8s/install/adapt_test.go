@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"causeway/k8s/install/internal/podnetwork"
+	"causeway/k8s/install/options"
 )
 
 // yamlNode returns a Linux node as an item of a YAML list.
@@ -47,7 +48,7 @@ func TestAdapt(t *testing.T) {
 	}
 	for name, tc := range map[string]struct {
 		objects objects
-		given   Options
+		given   options.Options
 		// want is RouteByAddress, PodCIDRs, VXLANPort, the WireGuard ports, Members and StoreNodes.
 		want string
 		// findings holds substrings of the findings, and warnings counts the
@@ -88,7 +89,7 @@ func TestAdapt(t *testing.T) {
 			want:    "true [192.168.0.0/16] 4799 [] 0 []", findings: []string{"4789 is used by Calico"},
 		},
 		"flags win": {
-			objects: calico, given: Options{VXLANPort: 5000, PodCIDRs: []netip.Prefix{netip.MustParsePrefix("192.168.0.0/18")}, Etcd: Etcd{Members: 3}},
+			objects: calico, given: options.Options{VXLANPort: 5000, PodCIDRs: []netip.Prefix{netip.MustParsePrefix("192.168.0.0/18")}, Etcd: options.Etcd{Members: 3}},
 			want: "true [192.168.0.0/18] 5000 [] 3 []",
 		},
 		"Calico with host-local": {
@@ -125,7 +126,7 @@ func TestAdapt(t *testing.T) {
 			}
 			maps.Copy(all, tc.objects)
 			o := tc.given
-			o.Mode = ModeChained
+			o.Mode = options.ModeChained
 			f, err := clusterOf(t, all).Adapt(t.Context(), &o, false)
 			if err != nil {
 				t.Fatal(err)
@@ -150,7 +151,7 @@ func TestAdapt(t *testing.T) {
 func TestServiceCIDRsFromARejection(t *testing.T) {
 	const rejection = `{apiVersion: v1, kind: Status, status: Failure, code: 422, reason: Invalid, message: 'Service "causeway-x" is invalid: spec.clusterIPs: ` +
 		`Invalid value: []string{"192.0.2.1"}: failed to allocate IP 192.0.2.1: the provided IP (192.0.2.1) is not in the valid range. The range of valid IPs is 172.20.0.0/16'}`
-	var o Options
+	var o options.Options
 	err := clusterOf(t,
 		map[string]string{"kubernetes": forbidden, "services": rejection}).detector.detectServiceCIDRs(t.Context(), &o)
 	if got := fmt.Sprint(o.ServiceCIDRs); err != nil || got != "[172.20.0.0/16]" {
@@ -187,7 +188,7 @@ func TestUnsupportedPlatforms(t *testing.T) {
 			"nodes": "[" + strings.Join(tc.nodes, ",") + "]", "felixconfigurations": tc.felix,
 		})
 		warnings, err := c.CheckPlatform(t.Context(),
-			Options{Mode: ModeChained, Agent: Agent{NodeSelector: tc.selector}}, tc.skipVirtual)
+			options.Options{Mode: options.ModeChained, Agent: options.Agent{NodeSelector: tc.selector}}, tc.skipVirtual)
 		if (err == nil) != (tc.err == "") || (err != nil && !strings.Contains(err.Error(), tc.err)) {
 			t.Errorf("%s: got error %v, want %q", name, err, tc.err)
 		}

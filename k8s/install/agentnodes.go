@@ -15,13 +15,14 @@ import (
 
 	"causeway/k8s"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/options"
 )
 
 // CheckAgentChange checks which nodes get an agent when options already exist.
 // It checks the platform after an uninstall that kept the options, and for a
 // new node selector. It rejects a change that takes the agent off a node.
 func (c *Cluster) CheckAgentChange(
-	ctx context.Context, has, wanted Options, skipVirtual bool,
+	ctx context.Context, has, wanted options.Options, skipVirtual bool,
 ) (warnings []string, err error) {
 	_, err = kube.Get[appsv1.DaemonSet](ctx, c.api, has.Namespace, AgentName)
 	switch {
@@ -48,7 +49,7 @@ func (c *Cluster) CheckAgentChange(
 
 // checkAgentsStay rejects settings that exclude a node with an agent. Nothing
 // would remove its CNI configuration, not even a later uninstall.
-func checkAgentsStay(nodes []corev1.Node, has, wanted Workload) error {
+func checkAgentsStay(nodes []corev1.Node, has, wanted options.Workload) error {
 	var lost []string
 	for _, n := range nodes {
 		if runsAgent(has, &n) && !runsAgent(wanted, &n) {
@@ -64,12 +65,12 @@ func checkAgentsStay(nodes []corev1.Node, has, wanted Workload) error {
 		"or run clustermesh uninstall without --purge and install with the new settings", summarizeNodes(lost))
 }
 
-func runsAgent(w Workload, n *corev1.Node) bool {
+func runsAgent(w options.Workload, n *corev1.Node) bool {
 	if len(w.Tolerations) == 0 {
 		w.Tolerations = []corev1.Toleration{{Operator: corev1.TolerationOpExists}}
 	}
 	w.Tolerations = slices.Concat(storeTolerations, w.Tolerations)
-	selected, taints := w.admits(n)
+	selected, taints := w.Admits(n)
 	return selected && k8s.UnsupportedNode(n) == "" && !slices.ContainsFunc(taints, func(t corev1.Taint) bool {
 		// DaemonSets tolerate the taints for node conditions.
 		return t.Effect != corev1.TaintEffectPreferNoSchedule && !strings.HasPrefix(t.Key, "node.kubernetes.io/")

@@ -5,6 +5,8 @@ import (
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
+
+	"causeway/k8s/install/options"
 )
 
 func TestAgentsStayOnTheirNodes(t *testing.T) {
@@ -15,17 +17,17 @@ func TestAgentsStayOnTheirNodes(t *testing.T) {
 			Spec: corev1.NodeSpec{Taints: []corev1.Taint{{Key: "gpu", Effect: corev1.TaintEffectNoSchedule}}},
 		},
 	}
-	poolA := Workload{NodeSelector: map[string]string{"pool": "a"}}
-	tolerating := func(key string) Workload {
-		return Workload{Tolerations: []corev1.Toleration{{Key: key, Operator: corev1.TolerationOpExists}}}
+	poolA := options.Workload{NodeSelector: map[string]string{"pool": "a"}}
+	tolerating := func(key string) options.Workload {
+		return options.Workload{Tolerations: []corev1.Toleration{{Key: key, Operator: corev1.TolerationOpExists}}}
 	}
 	for name, tc := range map[string]struct {
-		has, wanted Workload
+		has, wanted options.Workload
 		rejected    bool
 	}{
 		"narrower selector": {wanted: poolA, rejected: true},
 		"wider selector":    {has: poolA},
-		"same nodes":        {wanted: Workload{NodeSelector: map[string]string{"mesh": "yes"}}},
+		"same nodes":        {wanted: options.Workload{NodeSelector: map[string]string{"mesh": "yes"}}},
 		"untolerated taint": {wanted: tolerating("spot"), rejected: true},
 		"tolerated taint":   {wanted: tolerating("gpu")},
 	} {

@@ -14,6 +14,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/options"
 )
 
 // detectAPIServer returns the "host:port" at which nodes reach the API server.
@@ -67,7 +68,7 @@ func (det detector) advertisedPort(ctx context.Context) string {
 
 // apiServerWarnings suggests kubeadm's name for the API server if the options have
 // an IP.
-func (det detector) apiServerWarnings(ctx context.Context, o Options) []string {
+func (det detector) apiServerWarnings(ctx context.Context, o options.Options) []string {
 	if o.APIServer.Host == "" || hasHostName(o.APIServer.String()) {
 		return nil
 	}

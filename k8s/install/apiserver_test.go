@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"causeway/k8s/install/options"
 )
 
 func clusterWithEndpoint(t *testing.T, endpoint string) *Cluster {
@@ -34,7 +36,7 @@ func TestDetectAPIServer(t *testing.T) {
 func TestWarningAboutAnAPIServerIP(t *testing.T) {
 	c := clusterWithEndpoint(t, "api.east:6443")
 	for installed, want := range map[string]bool{"192.0.2.1:6443": true, "other.east:6443": false, "": false} {
-		got := fmt.Sprint(c.detector.apiServerWarnings(t.Context(), Options{APIServer: ParseAPIServer(installed)}))
+		got := fmt.Sprint(c.detector.apiServerWarnings(t.Context(), options.Options{APIServer: options.ParseAPIServer(installed)}))
 		if strings.Contains(got, "--api-server to api.east:6443") != want {
 			t.Errorf("with %q: %s", installed, got)
 		}

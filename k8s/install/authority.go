@@ -17,11 +17,12 @@ import (
 	"causeway/identity/pki"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/naming"
+	"causeway/k8s/install/options"
 )
 
 // ensureAuthority creates the CA unless one exists, whoever created it. With
 // dry, it creates nothing.
-func (c *Cluster) ensureAuthority(ctx context.Context, o Options, dry bool, report func(Step)) error {
+func (c *Cluster) ensureAuthority(ctx context.Context, o options.Options, dry bool, report func(Step)) error {
 	name := "Secret " + o.Namespace + "/" + AuthorityName
 	has, err := kube.Get[corev1.Secret](ctx, c.api, o.Namespace, AuthorityName)
 	switch {
@@ -108,7 +109,7 @@ const restartedAt = "kubectl.kubernetes.io/restartedAt"
 // credentials, it must already be stored in etcd. The pods of etcd and the controller
 // are replaced immediately, because those with certificates from different CAs do
 // not trust each other. Agents then restart as in an upgrade.
-func (c *Cluster) ReplaceAuthority(ctx context.Context, o Options, a *pki.Authority, report func(Step)) error {
+func (c *Cluster) ReplaceAuthority(ctx context.Context, o options.Options, a *pki.Authority, report func(Step)) error {
 	secret := &corev1.Secret{Namespace: o.Namespace, Name: AuthorityName}
 	if err := patchObject(ctx, c.api, secret, map[string]any{
 		"data": map[string][]byte{naming.AuthorityCert: a.CertPEM(), naming.AuthorityKey: a.KeyPEM()},

@@ -13,6 +13,7 @@ import (
 	"causeway/identity"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/podnetwork"
+	"causeway/k8s/install/options"
 )
 
 // Annotations of the AWS Load Balancer Controller. Other load balancers ignore them.
@@ -24,16 +25,16 @@ const (
 // awsWarnings describes what AWS's pod firewalls and load balancers will break.
 // They can be enabled at any time, so it runs for upgrades too. It only warns, and
 // therefore ignores errors.
-func (det detector) awsWarnings(ctx context.Context, o Options) (warnings []string) {
-	if o.Mode == ModeChained {
+func (det detector) awsWarnings(ctx context.Context, o options.Options) (warnings []string) {
+	if o.Mode == options.ModeChained {
 		daemons, _ := kube.List[appsv1.DaemonSet](ctx, det.api, metav1.NamespaceAll,
 			metav1.ListOptions{FieldSelector: "metadata.name=aws-node"})
 		warnings = podFirewallWarnings(podnetwork.Survey{Daemons: daemons}.Daemon("aws-node"))
 	}
-	if o.Transit.Service == TransitLoadBalancer && det.onAWS(ctx) {
+	if o.Transit.Service == options.TransitLoadBalancer && det.onAWS(ctx) {
 		warnings = append(warnings, awsTransitWarnings(o.Transit, det.mayHaveAWSController(ctx))...)
 	}
-	if o.GlobalDNS.balanced() && det.onAWS(ctx) {
+	if o.GlobalDNS.Balanced() && det.onAWS(ctx) {
 		warnings = append(warnings, globalDNSWarnings(o.GlobalDNS, det.mayHaveAWSController(ctx))...)
 	}
 	return warnings
@@ -58,7 +59,7 @@ func podFirewallWarnings(aws *appsv1.DaemonSet) (warnings []string) {
 	return warnings
 }
 
-func awsTransitWarnings(t Transit, hasController bool) []string {
+func awsTransitWarnings(t options.Transit, hasController bool) []string {
 	switch {
 	case !hasController && !t.TCPOnly:
 		return []string{"the transit Service will get no address, because AWS's cloud provider rejects a load " +
@@ -84,7 +85,7 @@ func (det detector) mayHaveAWSController(ctx context.Context) bool {
 }
 
 // globalDNSWarnings describes what AWS's load balancers do with the global DNS Service.
-func globalDNSWarnings(g GlobalDNS, hasController bool) []string {
+func globalDNSWarnings(g options.GlobalDNS, hasController bool) []string {
 	switch {
 	case !hasController:
 		return []string{"the global DNS Service will get no address, because AWS's cloud provider rejects a load " +

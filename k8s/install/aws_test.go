@@ -4,16 +4,18 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"causeway/k8s/install/options"
 )
 
 func TestAWSWarnings(t *testing.T) {
 	type objects = map[string]string
 	const podENI = "{name: ENABLE_POD_ENI, value: 'true'}"
 	onAWS := "[" + yamlNode("n0", "", "providerID: 'aws:///a/i-1'", "6.1.0") + "]"
-	balancer := Transit{Service: TransitLoadBalancer}
+	balancer := options.Transit{Service: options.TransitLoadBalancer}
 	for name, tc := range map[string]struct {
 		objects objects
-		transit Transit
+		transit options.Transit
 		want    string
 	}{
 		"plain EKS": {objects: objects{"daemonsets": yamlDaemon("aws-node", ""), "nodes": onAWS}},
@@ -31,7 +33,7 @@ func TestAWSWarnings(t *testing.T) {
 			objects: objects{"nodes": onAWS}, transit: balancer, want: "--transit-tcp-only",
 		},
 		"the same without UDP": {
-			objects: objects{"nodes": onAWS}, transit: Transit{Service: TransitLoadBalancer, TCPOnly: true},
+			objects: objects{"nodes": onAWS}, transit: options.Transit{Service: options.TransitLoadBalancer, TCPOnly: true},
 		},
 		"transit through the controller": {
 			objects: objects{"nodes": onAWS, "elbv2.k8s.aws": "{apiVersion: v1, kind: APIGroup}"}, transit: balancer,
@@ -39,10 +41,10 @@ func TestAWSWarnings(t *testing.T) {
 		},
 		"the same with a scheme": {
 			objects: objects{"nodes": onAWS, "elbv2.k8s.aws": "{apiVersion: v1, kind: APIGroup}"},
-			transit: Transit{Service: TransitLoadBalancer, Annotations: map[string]string{awsScheme: "internal"}},
+			transit: options.Transit{Service: options.TransitLoadBalancer, Annotations: map[string]string{awsScheme: "internal"}},
 		},
 	} {
-		o := Options{Mode: ModeChained, Transit: tc.transit}
+		o := options.Options{Mode: options.ModeChained, Transit: tc.transit}
 		got := clusterOf(t, tc.objects).detector.awsWarnings(t.Context(), o)
 		wanted := func(warning string) bool { return tc.want != "" && strings.Contains(warning, tc.want) }
 		if len(got) != min(1, len(tc.want)) || (len(got) > 0 && !slices.ContainsFunc(got, wanted)) {

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+
+	"causeway/k8s/install/options"
 )
 
 // The CLI and the chart's setup Job change an installation in the same steps:
@@ -21,7 +23,7 @@ import (
 // Plan completes o with defaults and with settings detected in the cluster. It
 // rejects an unsupported platform, and changes to fixed options. has holds the
 // installed options, or is nil. The findings are valid even with an error.
-func (c *Cluster) Plan(ctx context.Context, has, o *Options, p Planning) (f Findings, err error) {
+func (c *Cluster) Plan(ctx context.Context, has, o *options.Options, p options.Planning) (f Findings, err error) {
 	var warnings []string
 	listed := o.Etcd.Nodes
 	chosen := p.KeepMembers || choosesMembers(o, has)
@@ -30,7 +32,7 @@ func (c *Cluster) Plan(ctx context.Context, has, o *Options, p Planning) (f Find
 		return f, err
 	}
 	if has != nil {
-		o.previous = has.previous
+		o.Previous = has.Previous
 
 		// First, because later checks would reject only a consequence of the change.
 		if err := has.CheckChange(o); err != nil {
@@ -46,7 +48,7 @@ func (c *Cluster) Plan(ctx context.Context, has, o *Options, p Planning) (f Find
 		}
 		// Values that no longer set a port get the one that a new release would.
 		unset := (has.VXLANPort != 0 && o.VXLANPort == 0) || (len(has.Ports.WireGuard) > 0 && len(o.Ports.WireGuard) == 0)
-		if err == nil && unset && o.Release != "" && o.Mode == ModeChained {
+		if err == nil && unset && o.Release != "" && o.Mode == options.ModeChained {
 			err = c.adaptPorts(ctx, o, &f)
 		}
 	} else {
@@ -63,7 +65,7 @@ func (c *Cluster) Plan(ctx context.Context, has, o *Options, p Planning) (f Find
 		return f, err
 	}
 	o.SetDefaults()
-	o.growsStore = o.Etcd.Members == 1 && !chosen
+	o.GrowsStore = o.Etcd.Members == 1 && !chosen
 	f.Warnings = append(f.Warnings, c.detector.awsWarnings(ctx, *o)...)
 	f.Warnings = append(f.Warnings, c.detector.envoyWarnings(ctx, *o)...)
 	if err := c.detector.describePolicyMode(ctx, *o, &f); err != nil {
@@ -102,7 +104,7 @@ func (c *Cluster) Plan(ctx context.Context, has, o *Options, p Planning) (f Find
 
 // detectForChart is Detect for a release. The pods' specs are rendered already,
 // so it can only check the settings that they contain.
-func (c *Cluster) detectForChart(ctx context.Context, o *Options, check bool) error {
+func (c *Cluster) detectForChart(ctx context.Context, o *options.Options, check bool) error {
 	if err := c.detector.detectCIDRs(ctx, o); err != nil || !check {
 		return err
 	}
@@ -121,7 +123,7 @@ func (c *Cluster) detectForChart(ctx context.Context, o *Options, check bool) er
 }
 
 // admit rejects options that are invalid, or that the installation cannot take.
-func (c *Cluster) admit(ctx context.Context, has *Options, o Options) error {
+func (c *Cluster) admit(ctx context.Context, has *options.Options, o options.Options) error {
 	if err := o.Check(); err != nil {
 		return err
 	}
@@ -143,9 +145,9 @@ func (c *Cluster) admit(ctx context.Context, has *Options, o Options) error {
 		if err := c.api.checkGatewayRemoval(ctx, *has, o); err != nil {
 			return err
 		}
-		driver = has.WorkloadIdentity.csiDriver()
+		driver = has.WorkloadIdentity.DriverName()
 	}
-	if err := c.api.checkDriverChange(ctx, driver, o.WorkloadIdentity.csiDriver()); err != nil {
+	if err := c.api.checkDriverChange(ctx, driver, o.WorkloadIdentity.DriverName()); err != nil {
 		return err
 	}
 	return c.api.checkStoreData(ctx, o)

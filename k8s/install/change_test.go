@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"causeway/k8s/install/options"
 )
 
 // A cluster of one tainted node without a StorageClass, as kubeadm creates it, either
@@ -15,7 +17,7 @@ func TestPlanOnADefaultKubeadmCluster(t *testing.T) {
 		{"none", "", "", "pass --pod-cidr"},
 		{"kindnet", "10.244.0.0/16", "", "pass --mode chained"},
 		{"calico-node", "", "", "pass --mode chained"},
-		{"kube-flannel-ds", "10.244.0.0/16", ModeChained, "chained, API server , etcd on [n0]"},
+		{"kube-flannel-ds", "10.244.0.0/16", options.ModeChained, "chained, API server , etcd on [n0]"},
 	} {
 		c := clusterOf(t, map[string]string{
 			"nodes": "[" + yamlNode("n0", "", node, "6.12.0") + "]", "daemonsets": yamlDaemon(tc.plugin, ""),
@@ -23,9 +25,9 @@ func TestPlanOnADefaultKubeadmCluster(t *testing.T) {
 			"kubeadm-config": `{apiVersion: v1, kind: ConfigMap, data: {ClusterConfiguration: "{controlPlaneEndpoint: ` +
 				`'api.east:6443', networking: {serviceSubnet: 10.96.0.0/12, podSubnet: '` + tc.podSubnet + `'}}"}}`,
 		})
-		o := Options{ClusterName: "east", Mode: tc.mode, Etcd: Etcd{Token: "token"}}
+		o := options.Options{ClusterName: "east", Mode: tc.mode, Etcd: options.Etcd{Token: "token"}}
 
-		_, err := c.Plan(t.Context(), nil, &o, Planning{})
+		_, err := c.Plan(t.Context(), nil, &o, options.Planning{})
 		if err == nil {
 			err = o.Check()
 		}

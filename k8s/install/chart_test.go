@@ -19,6 +19,8 @@ import (
 
 	"causeway/internal/problem"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/internal/sample"
+	"causeway/k8s/install/options"
 	"causeway/k8s/settings"
 )
 
@@ -50,21 +52,21 @@ func TestChartIsCurrent(t *testing.T) {
 // objects from the same options, which Options.Values converts, and that the
 // setup Job converts them back.
 func TestChartIsTheInstallation(t *testing.T) {
-	for name, change := range map[string]func(*Options){
-		"as it is":   func(*Options) {},
-		"VXLAN port": func(o *Options) { o.VXLANPort = 4799 },
-		"one member": func(o *Options) { o.Etcd.Members = 1 },
-		"five members": func(o *Options) {
+	for name, change := range map[string]func(*options.Options){
+		"as it is":   func(*options.Options) {},
+		"VXLAN port": func(o *options.Options) { o.VXLANPort = 4799 },
+		"one member": func(o *options.Options) { o.Etcd.Members = 1 },
+		"five members": func(o *options.Options) {
 			o.Etcd.Members = 5
 			o.Etcd.StorageClass = "fast"
 			o.Etcd.StorageSize = "10Gi"
 		},
-		"chained": func(o *Options) {
-			o.Mode = ModeChained
-			o.APIServer = APIServer{}
+		"chained": func(o *options.Options) {
+			o.Mode = options.ModeChained
+			o.APIServer = options.APIServer{}
 			o.Encryption = "inter-cluster"
 		},
-		"all else": func(o *Options) {
+		"all else": func(o *options.Options) {
 			o.ClusterID = 7
 			o.Namespace = "mesh"
 			o.Encryption = "off"
@@ -72,135 +74,139 @@ func TestChartIsTheInstallation(t *testing.T) {
 			o.Masquerade.Exclude, _ = prefixes([]string{"192.0.2.0/24", "2001:db8::/32"})
 			o.Masquerade.BPF = true
 		},
-		"IPv6 too": func(o *Options) { o.PodCIDRs, _ = prefixes([]string{"10.1.0.0/16", "fd00:1::/48"}) },
-		"of a distribution": func(o *Options) {
+		"IPv6 too": func(o *options.Options) { o.PodCIDRs, _ = prefixes([]string{"10.1.0.0/16", "fd00:1::/48"}) },
+		"of a distribution": func(o *options.Options) {
 			o.CNI.BinDir = "/home/kubernetes/bin"
 			o.CNI.ConfDir = "/var/lib/rancher/k3s/agent/etc/cni/net.d"
 		},
-		"on nodes' disks": func(o *Options) { o.Etcd.Nodes = []string{"node1", "node2", "0x3"} },
-		"gateway":         func(o *Options) { o.Gateway.Enabled = true },
-		"pool":            func(o *Options) { o.AddressPool = []string{"192.0.2.64/28"} },
-		"gateway and pool": func(o *Options) {
-			o.Gateway = Gateway{Enabled: true, Addresses: "nodes", IngressMode: IngressDedicated}
+		"on nodes' disks": func(o *options.Options) { o.Etcd.Nodes = []string{"node1", "node2", "0x3"} },
+		"gateway":         func(o *options.Options) { o.Gateway.Enabled = true },
+		"pool":            func(o *options.Options) { o.AddressPool = []string{"192.0.2.64/28"} },
+		"gateway and pool": func(o *options.Options) {
+			o.Gateway = options.Gateway{Enabled: true, Addresses: "nodes", IngressMode: options.IngressDedicated}
 			o.AddressPool = []string{"192.0.2.64/28", "2001:db8::10-2001:db8::20"}
 			o.LogLevel = "debug"
-			o.Mode = ModeChained
+			o.Mode = options.ModeChained
 			o.Encryption = "off"
 		},
-		"flows off": func(o *Options) {
+		"flows off": func(o *options.Options) {
 			o.Flows.Enabled = new(false)
 			o.Tracing.SampleRate = new(0.0)
 		},
-		"hubble":   func(o *Options) { o.Hubble.LoopbackPort = 4245 },
-		"flows on": func(o *Options) { o.Flows.Enabled = new(true) },
+		"hubble":   func(o *options.Options) { o.Hubble.LoopbackPort = 4245 },
+		"flows on": func(o *options.Options) { o.Flows.Enabled = new(true) },
 		"export":   withExport,
-		"Vault for SVIDs, cert-manager for inspection": func(o *Options) {
-			o.WorkloadIdentity = WorkloadIdentity{Enabled: true, CAIssuer: testVaultURL}
+		"Vault for SVIDs, cert-manager for inspection": func(o *options.Options) {
+			o.WorkloadIdentity = options.WorkloadIdentity{Enabled: true, CAIssuer: sample.VaultURL}
 			o.TLSInspection.Enabled = true
-			o.InspectionCA.Issuer = testCertManagerURL
+			o.InspectionCA.Issuer = sample.CertManagerURL
 		},
-		"cert-manager for SVIDs, a Secret for inspection": func(o *Options) {
-			o.WorkloadIdentity = WorkloadIdentity{Enabled: true, CAIssuer: testCertManagerURL}
+		"cert-manager for SVIDs, a Secret for inspection": func(o *options.Options) {
+			o.WorkloadIdentity = options.WorkloadIdentity{Enabled: true, CAIssuer: sample.CertManagerURL}
 			o.TLSInspection.Enabled = true
 			o.InspectionCA.Secret = "corporate"
 		},
-		"OIDC discovery": func(o *Options) {
-			o.WorkloadIdentity = WorkloadIdentity{Enabled: true, JWT: JWT{Issuer: "https://oidc.example/east"}}
+		"OIDC discovery": func(o *options.Options) {
+			o.WorkloadIdentity = options.WorkloadIdentity{Enabled: true, JWT: options.JWT{Issuer: "https://oidc.example/east"}}
 		},
-		"OIDC discovery on another port": func(o *Options) {
-			o.WorkloadIdentity = WorkloadIdentity{Enabled: true, JWT: JWT{Issuer: "https://oidc.example", TTL: "1m", Port: 8975}}
+		"OIDC discovery on another port": func(o *options.Options) {
+			o.WorkloadIdentity = options.WorkloadIdentity{Enabled: true, JWT: options.JWT{Issuer: "https://oidc.example", TTL: "1m", Port: 8975}}
 		},
-		"SPIFFE settings": func(o *Options) {
-			o.WorkloadIdentity = WorkloadIdentity{
+		"SPIFFE settings": func(o *options.Options) {
+			o.WorkloadIdentity = options.WorkloadIdentity{
 				Enabled: true, TrustDomain: "prod.example.org", Granularity: "pod", DNSDomain: "cluster.local",
 				BundleEndpointPort: 8443, BundleEndpointSecret: "web",
 			}
 		},
-		"workload identity": func(o *Options) { o.WorkloadIdentity.Enabled = true },
-		"workload identity with a CA, and the gateway": func(o *Options) {
-			o.WorkloadIdentity = WorkloadIdentity{Enabled: true, TTL: "30m", CASecret: "1"}
+		"workload identity": func(o *options.Options) { o.WorkloadIdentity.Enabled = true },
+		"workload identity with a CA, and the gateway": func(o *options.Options) {
+			o.WorkloadIdentity = options.WorkloadIdentity{Enabled: true, TTL: "30m", CASecret: "1"}
 			o.Gateway.Enabled = true
 		},
-		"policy mode": func(o *Options) {
+		"policy mode": func(o *options.Options) {
 			o.Policy.Mode = "always"
 			o.Policy.Audit = true
 		},
-		"native routing": func(o *Options) {
+		"native routing": func(o *options.Options) {
 			o.Routing = "hybrid"
 			o.Encryption = "inter-cluster"
 		},
-		"BIG TCP":        func(o *Options) { o.BigTCP = "on" },
-		"node CIDRs":     func(o *Options) { o.NodeCIDRs = NodeCIDRs{Allocate: true, MaskSizeIPv4: 25, MaskSizeIPv6: 80} },
-		"TLS inspection": func(o *Options) { o.TLSInspection.Enabled = true },
-		"TLS inspection and workload identity": func(o *Options) {
+		"BIG TCP": func(o *options.Options) { o.BigTCP = "on" },
+		"node CIDRs": func(o *options.Options) {
+			o.NodeCIDRs = options.NodeCIDRs{Allocate: true, MaskSizeIPv4: 25, MaskSizeIPv6: 80}
+		},
+		"TLS inspection": func(o *options.Options) { o.TLSInspection.Enabled = true },
+		"TLS inspection and workload identity": func(o *options.Options) {
 			o.TLSInspection.Enabled = true
 			o.WorkloadIdentity.Enabled = true
 		},
-		"by address": func(o *Options) {
-			o.Mode = ModeChained
+		"by address": func(o *options.Options) {
+			o.Mode = options.ModeChained
 			o.Encryption = "off"
 			o.RouteByAddress = true
 			o.PodCIDRs = nil
 		},
-		"DNS": func(o *Options) { o.ClustersetDNS.Enabled = true },
-		"DNS at an address": func(o *Options) {
-			withWorkloads(o)
-			o.ClustersetDNS = ClustersetDNS{true, o.ServiceCIDRs[0].Addr().Next().String()}
+		"DNS": func(o *options.Options) { o.ClustersetDNS.Enabled = true },
+		"DNS at an address": func(o *options.Options) {
+			sample.WithWorkloads(o)
+			o.ClustersetDNS = options.ClustersetDNS{true, o.ServiceCIDRs[0].Addr().Next().String()}
 		},
-		"UI": func(o *Options) {
+		"UI": func(o *options.Options) {
 			o.UI.Enabled = true
 			o.Hubble.Service = true
 		},
-		"UI behind a proxy":     withUI,
-		"transit":               func(o *Options) { o.Transit.Service = "NodePort" },
-		"transit at an address": func(o *Options) { o.Transit.Addresses = []string{"mesh.example.com:443", "[2001:db8::1]:7970"} },
-		"global DNS":            func(o *Options) { o.GlobalDNS.Zones = []string{"g.example.com"} },
-		"global DNS on nodes": func(o *Options) {
-			o.GlobalDNS = GlobalDNS{Zones: []string{"g.example.com"}, Mode: GlobalDNSNodes, RateLimit: -1}
+		"UI behind a proxy":     sample.WithUI,
+		"transit":               func(o *options.Options) { o.Transit.Service = "NodePort" },
+		"transit at an address": func(o *options.Options) { o.Transit.Addresses = []string{"mesh.example.com:443", "[2001:db8::1]:7970"} },
+		"global DNS":            func(o *options.Options) { o.GlobalDNS.Zones = []string{"g.example.com"} },
+		"global DNS on nodes": func(o *options.Options) {
+			o.GlobalDNS = options.GlobalDNS{Zones: []string{"g.example.com"}, Mode: options.GlobalDNSNodes, RateLimit: -1}
 		},
-		"global DNS with all settings": func(o *Options) {
-			o.GlobalDNS = fullGlobalDNS()
+		"global DNS with all settings": func(o *options.Options) {
+			o.GlobalDNS = sample.GlobalDNS()
 			o.Gateway.Enabled = true
 		},
-		"cluster labels": func(o *Options) { o.ClusterLabels = map[string]string{"area": "eu", "a.io/b": "1"} },
-		"transit hub": func(o *Options) {
+		"cluster labels": func(o *options.Options) { o.ClusterLabels = map[string]string{"area": "eu", "a.io/b": "1"} },
+		"transit hub": func(o *options.Options) {
 			o.Transit.Service = "NodePort"
 			o.Transit.Hub = true
 		},
-		"transit load balancer": func(o *Options) {
-			o.Transit = Transit{
+		"transit load balancer": func(o *options.Options) {
+			o.Transit = options.Transit{
 				Service: "LoadBalancer", ServicePort: 443, TCPOnly: true,
 				Annotations: map[string]string{"example.com/type": `a: "b",c`},
 			}
 		},
-		"transit with the user's choice for AWS": func(o *Options) {
-			o.Transit = Transit{Service: "LoadBalancer", Annotations: map[string]string{"service.beta.kubernetes.io/aws-load-balancer-enable-tcp-udp-listener": "false"}}
+		"transit with the user's choice for AWS": func(o *options.Options) {
+			o.Transit = options.Transit{Service: "LoadBalancer", Annotations: map[string]string{"service.beta.kubernetes.io/aws-load-balancer-enable-tcp-udp-listener": "false"}}
 		},
-		"transit through a proxy": func(o *Options) {
-			o.Transit.TransitProxy = TransitProxy{"https://proxy.test:3128", ".corp.test,10.0.0.0/8", "login", "ca"}
+		"transit through a proxy": func(o *options.Options) {
+			o.Transit.TransitProxy = options.TransitProxy{"https://proxy.test:3128", ".corp.test,10.0.0.0/8", "login", "ca"}
 		},
-		"transit on another port": func(o *Options) {
+		"transit on another port": func(o *options.Options) {
 			o.Transit.Service = "LoadBalancer"
 			o.Ports.Transit = 8443
 		},
-		"SVID volume": func(o *Options) {
-			o.WorkloadIdentity = WorkloadIdentity{Enabled: true, CSIDriver: "csi.causeway.io", KubeletDir: "/var/lib/k0s/kubelet"}
+		"SVID volume": func(o *options.Options) {
+			o.WorkloadIdentity = options.WorkloadIdentity{Enabled: true, CSIDriver: "csi.causeway.io", KubeletDir: "/var/lib/k0s/kubelet"}
 		},
-		"no SVID volume":           func(o *Options) { o.WorkloadIdentity = WorkloadIdentity{Enabled: true, CSIDriver: "none"} },
-		"node credentials":         func(o *Options) { o.NodeCredentials = true },
-		"acknowledged limitations": func(o *Options) { o.Acknowledge = problem.Limitations() },
-		"load balancer": func(o *Options) {
+		"no SVID volume": func(o *options.Options) {
+			o.WorkloadIdentity = options.WorkloadIdentity{Enabled: true, CSIDriver: "none"}
+		},
+		"node credentials":         func(o *options.Options) { o.NodeCredentials = true },
+		"acknowledged limitations": func(o *options.Options) { o.Acknowledge = problem.Limitations() },
+		"load balancer": func(o *options.Options) {
 			o.LoadBalancer = settings.LoadBalancer{Algorithm: "maglev", IgnoreExternalIPs: true, L3Interfaces: []string{"wg0"}}
 		},
 		"ports":        withPorts,
 		"pod settings": withPodSettings,
-		"agents on delete": func(o *Options) {
-			o.Agent.UpdateStrategy = ParseUpdateStrategy("OnDelete")
+		"agents on delete": func(o *options.Options) {
+			o.Agent.UpdateStrategy = options.ParseUpdateStrategy("OnDelete")
 			o.Metrics.Port = new(uint16)
 			o.Masquerade.Enabled = new(false)
 		},
-		"limits": func(o *Options) {
-			o.Limits = Limits{
+		"limits": func(o *options.Options) {
+			o.Limits = options.Limits{
 				Addresses: 1250000, Backends: 1000000, Frontends: 70000, PeerEntries: 2000000, Connections: 500000,
 				CompanionMemory: 2048,
 			}
@@ -210,12 +216,12 @@ func TestChartIsTheInstallation(t *testing.T) {
 			o.ExclusivePodCIDRs = true
 			o.ExternalBackendCIDRs, _ = prefixes([]string{"192.0.2.0/24", "2001:db8::/64"})
 			o.Aliases, _ = prefixes([]string{"10.192.0.0/12"})
-			o.Flows.Export.OTLP = FlowOTLP{Endpoint: "192.0.2.7:4317", Insecure: true}
+			o.Flows.Export.OTLP = options.FlowOTLP{Endpoint: "192.0.2.7:4317", Insecure: true}
 		},
-		"workloads":        withWorkloads,
-		"API server by v6": func(o *Options) { o.APIServer = ParseAPIServer("[2001:db8::1]:6443") },
+		"workloads":        sample.WithWorkloads,
+		"API server by v6": func(o *options.Options) { o.APIServer = options.ParseAPIServer("[2001:db8::1]:6443") },
 	} {
-		o := testOptions()
+		o := sample.Minimal()
 		change(&o)
 		if err := o.Check(); err != nil {
 			t.Fatal(err)
@@ -264,7 +270,7 @@ func plain(t *testing.T, object any) (out map[string]any) {
 }
 
 // render returns the objects that Helm renders from the chart.
-func render(t *testing.T, o Options) map[string]any {
+func render(t *testing.T, o options.Options) map[string]any {
 	t.Helper()
 	objects, err := renderWith(t, o, "")
 	if err != nil {
@@ -280,7 +286,7 @@ const (
 )
 
 // renderWith also takes values in YAML, which replace those from the options.
-func renderWith(t *testing.T, o Options, more string) (map[string]any, error) {
+func renderWith(t *testing.T, o options.Options, more string) (map[string]any, error) {
 	t.Helper()
 	chart, err := loader.Load(chartDir)
 	if err != nil {
@@ -333,17 +339,17 @@ func renderWith(t *testing.T, o Options, more string) (map[string]any, error) {
 }
 
 func TestChartNamesTheStepForARemovedValue(t *testing.T) {
-	_, err := renderWith(t, testOptions(), "masqueradePeers: false")
+	_, err := renderWith(t, sample.Minimal(), "masqueradePeers: false")
 	if err == nil || !strings.Contains(err.Error(), "masqueradePeers was removed in 0.7.0") {
 		t.Errorf("got %v", err)
 	}
 
 	// A release may have stored this ID.
-	objects, err := renderWith(t, testOptions(), "acknowledge: [plugin-policy-bypassed]")
+	objects, err := renderWith(t, sample.Minimal(), "acknowledge: [plugin-policy-bypassed]")
 	if err != nil {
 		t.Fatal(err)
 	}
-	r, err := parseRelease("causeway", DefaultNamespace, jobValues(objects, testOptions().Namespace))
+	r, err := options.ParseRelease("causeway", DefaultNamespace, jobValues(objects, sample.Minimal().Namespace))
 	if err != nil || len(r.Acknowledge) > 0 {
 		t.Errorf("the setup Job has %v and %v", r.Acknowledge, err)
 	}

@@ -8,6 +8,7 @@ import (
 	"causeway/internal/version"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/valuesfile"
+	"causeway/k8s/install/options"
 	"causeway/k8s/relay"
 	"causeway/observe/dashboards"
 )
@@ -29,7 +30,7 @@ kubeVersion: ">=` + minimumVersion + `-0"
 
 // GeneratedChartFiles returns the files of the Helm chart that are not source, by their paths.
 func GeneratedChartFiles() (map[string][]byte, error) {
-	generator := valuesfile.Generator{TypeOf: valueType, TaintEffects: taintEffects, ResourceNames: resourceNames}
+	generator := valuesfile.Generator{TypeOf: options.ValueType, TaintEffects: options.TaintEffects, ResourceNames: options.ResourceNames}
 	schema, err := generator.Schema()
 	if err != nil {
 		return nil, err

@@ -14,6 +14,7 @@ import (
 
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/podnetwork"
+	"causeway/k8s/install/options"
 )
 
 // minimumVersion is the oldest tested Kubernetes. The objects use only older
@@ -28,12 +29,12 @@ type preflight struct {
 	api      *apiClient
 	detector detector
 	// installed returns the installed options, or ErrNotInstalled.
-	installed func(ctx context.Context, namespace string) (*Options, error)
+	installed func(ctx context.Context, namespace string) (*options.Options, error)
 }
 
 // of returns the checks for known installed options, which are nil if there are none.
-func (pf preflight) of(has *Options) preflight {
-	pf.installed = func(context.Context, string) (*Options, error) {
+func (pf preflight) of(has *options.Options) preflight {
+	pf.installed = func(context.Context, string) (*options.Options, error) {
 		if has == nil {
 			return nil, ErrNotInstalled
 		}
@@ -44,11 +45,11 @@ func (pf preflight) of(has *Options) preflight {
 
 // CheckCluster runs preflight checks for the options and returns all failures
 // together.
-func (c *Cluster) CheckCluster(ctx context.Context, o Options) error {
+func (c *Cluster) CheckCluster(ctx context.Context, o options.Options) error {
 	return c.preflight.checkCluster(ctx, o)
 }
 
-func (pf preflight) checkCluster(ctx context.Context, o Options) error {
+func (pf preflight) checkCluster(ctx context.Context, o options.Options) error {
 	server, err := pf.api.Version(ctx)
 	if err != nil {
 		return fmt.Errorf("the API server %s: %w", pf.api.Host, err)
@@ -66,7 +67,7 @@ func (pf preflight) checkCluster(ctx context.Context, o Options) error {
 }
 
 // checkPermissions checks that the user may create each kind of object.
-func (pf preflight) checkPermissions(ctx context.Context, o Options) error {
+func (pf preflight) checkPermissions(ctx context.Context, o options.Options) error {
 	if o.Release != "" { // Helm creates the objects, as another user.
 		return nil
 	}
@@ -110,8 +111,8 @@ func (pf preflight) checkPermissions(ctx context.Context, o Options) error {
 
 // checkAddresses rejects routing by node CIDR behind a plugin with its own IPAM.
 // Agents could connect none of its pods, so no new pod would start.
-func (pf preflight) checkAddresses(ctx context.Context, o Options) error {
-	if o.Mode != ModeChained || o.RouteByAddress {
+func (pf preflight) checkAddresses(ctx context.Context, o options.Options) error {
+	if o.Mode != options.ModeChained || o.RouteByAddress {
 		return nil
 	}
 	s, err := podnetwork.Take(ctx, pf.api.Client)
@@ -126,7 +127,7 @@ func (pf preflight) checkAddresses(ctx context.Context, o Options) error {
 
 // checkStore checks that a new etcd cluster can be scheduled. An existing one
 // is exempt, because it keeps running when nodes or StorageClasses are removed.
-func (pf preflight) checkStore(ctx context.Context, o Options) error {
+func (pf preflight) checkStore(ctx context.Context, o options.Options) error {
 	has, err := pf.installed(ctx, o.Namespace)
 	if err == nil {
 		return pf.checkStoreRollout(ctx, *has, o)
@@ -147,7 +148,7 @@ func (pf preflight) checkStore(ctx context.Context, o Options) error {
 var errNoDefaultClass = errors.New("there is no default StorageClass for the etcd volumes")
 
 // checkStorage rejects volume claims that could never be bound.
-func (pf preflight) checkStorage(ctx context.Context, o Options) error {
+func (pf preflight) checkStorage(ctx context.Context, o options.Options) error {
 	if len(o.Etcd.Nodes) > 0 {
 		return nil
 	}
@@ -170,7 +171,7 @@ func (pf preflight) checkStorage(ctx context.Context, o Options) error {
 }
 
 // checkNodes rejects more etcd members than nodes, since each member needs its own.
-func (pf preflight) checkNodes(ctx context.Context, o Options) error {
+func (pf preflight) checkNodes(ctx context.Context, o options.Options) error {
 	nodes, err := kube.List[corev1.Node](ctx, pf.api, "", metav1.ListOptions{})
 	if err != nil {
 		return fmt.Errorf("the API server %s: list Nodes: %w", pf.api.Host, err)

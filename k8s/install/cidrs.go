@@ -13,19 +13,20 @@ import (
 
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/podnetwork"
+	"causeway/k8s/install/options"
 	"causeway/k8s/nodecidrs"
 )
 
 // checkCIDRs rejects pod and Service CIDRs that the cluster contradicts. For
 // installed ones it only warns, so that one odd node cannot block an upgrade.
-func (det detector) checkCIDRs(ctx context.Context, has *Options, o Options, f *Findings) error {
+func (det detector) checkCIDRs(ctx context.Context, has *options.Options, o options.Options, f *Findings) error {
 	s, err := podnetwork.Take(ctx, det.api.Client)
 	if err != nil || len(s.Nodes) == 0 { // A manifest may be meant for another cluster.
 		return err
 	}
 	f.Warnings = append(f.Warnings, allocatorWarnings(s, o)...)
 	s.Nodes = slices.DeleteFunc(s.Nodes, func(n corev1.Node) bool { return !runsAgent(o.Agent.Workload, &n) })
-	actual := Options{Namespace: o.Namespace, Release: o.Release}
+	actual := options.Options{Namespace: o.Namespace, Release: o.Release}
 	if err := det.detectCIDRs(ctx, &actual); isTransient(err) { // Flags override an invalid kubeadm-config.
 		return err
 	}
@@ -65,7 +66,7 @@ func (det detector) apiServerIPs(ctx context.Context) (ips []netip.Prefix) {
 	return ips
 }
 
-func podCIDRProblem(s podnetwork.Survey, o Options) string {
+func podCIDRProblem(s podnetwork.Survey, o options.Options) string {
 	advice := ": use the value of kube-controller-manager's --cluster-cidr"
 	if o.NodeCIDRs.Allocate && !slices.ContainsFunc(allocationNodes(s.Nodes), nodecidrs.Node.ByKubernetes) {
 		advice = ": use CIDRs outside the nodes' network, and keep those from which Nodes have theirs"

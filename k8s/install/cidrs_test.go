@@ -10,6 +10,7 @@ import (
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/podnetwork"
 	"causeway/k8s/install/internal/podstatus"
+	"causeway/k8s/install/options"
 )
 
 func decoded[T any](t *testing.T, text string) (v T) {
@@ -39,7 +40,7 @@ func TestWrongCIDRs(t *testing.T) {
 		"{routeByAddress: true, podCIDRs: [10.0.0.0/8]}":  "",
 		"{routeByAddress: true, podCIDRs: [10.2.0.0/16]}": "10.1.1.5",
 	} {
-		check(given, podCIDRProblem(s, decoded[Options](t, given)), want)
+		check(given, podCIDRProblem(s, decoded[options.Options](t, given)), want)
 	}
 	for _, tc := range [][3]string{ // given, actual, problem
 		{"10.96.0.0/12", "10.96.0.0/16", ""},

@@ -15,6 +15,7 @@ import (
 
 	"causeway/internal/cilium"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/options"
 )
 
 const (
@@ -62,7 +63,7 @@ func (det detector) findCilium(ctx context.Context) (*ciliumAgents, error) {
 
 // adaptToCilium selects the WireGuard ports that agents would fall back to, so
 // that the options show them, and warns about what Cilium does not see.
-func (c *Cluster) adaptToCilium(ctx context.Context, o *Options, f *Findings) error {
+func (c *Cluster) adaptToCilium(ctx context.Context, o *options.Options, f *Findings) error {
 	found, err := c.detector.findCilium(ctx)
 	if found == nil {
 		return err
@@ -77,8 +78,8 @@ func (c *Cluster) adaptToCilium(ctx context.Context, o *Options, f *Findings) er
 }
 
 // checkCilium rejects a Cilium that Causeway cannot run alongside.
-func (pf preflight) checkCilium(ctx context.Context, o Options) error {
-	if o.Mode != ModeChained {
+func (pf preflight) checkCilium(ctx context.Context, o options.Options) error {
+	if o.Mode != options.ModeChained {
 		return pf.checkStandby(ctx, o, nil)
 	}
 	found, err := pf.detector.findCilium(ctx)
@@ -101,7 +102,7 @@ func (pf preflight) checkCilium(ctx context.Context, o Options) error {
 			"%s can give pods the addresses that Causeway reserves in a Node's pod CIDR: pass --route-by-address",
 			found))
 	}
-	if o.encryptsPods() {
+	if o.EncryptsPods() {
 		errs = append(errs, fmt.Errorf("%s %s", found, cilium.EncryptionAdvice))
 	}
 	if slices.Contains(o.Ports.WireGuard, cilium.WireGuardPort) {

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/options"
 )
 
 // ciliumCluster has a DaemonSet of that name and a cilium-config with the data.
@@ -30,8 +31,8 @@ func TestAdaptToCilium(t *testing.T) {
 		"Dataplane V2":  {"anetd", "", "Google does not support"},
 	} {
 		cluster := ciliumCluster(t, c.daemonSet, "v1.20.2", c.config, nil)
-		o := Options{
-			Mode: ModeChained, ClusterName: "west",
+		o := options.Options{
+			Mode: options.ModeChained, ClusterName: "west",
 		}
 		f, err := cluster.Adapt(t.Context(), &o, false)
 		if err != nil || !o.RouteByAddress || !slices.Equal(o.Ports.WireGuard, []uint16{51881, 51882}) {
@@ -65,7 +66,7 @@ func TestPreflightRejectsCilium(t *testing.T) {
 		"disconnected":  {more: objects{"cilium-clustermesh": "{apiVersion: v1, kind: Secret}"}},
 		"hidden Secret": {more: objects{"cilium-clustermesh": forbidden, "cilium-config": forbidden}},
 	} {
-		o := Options{Mode: ModeChained, RouteByAddress: true, Ports: Ports{WireGuard: []uint16{51900, c.port}}}
+		o := options.Options{Mode: options.ModeChained, RouteByAddress: true, Ports: options.Ports{WireGuard: []uint16{51900, c.port}}}
 		err := ciliumCluster(t, "cilium", c.tag, c.config, c.more).preflight.checkCilium(t.Context(), o)
 		if (err == nil) != (c.want == "") || (err != nil && !strings.Contains(err.Error(), c.want)) {
 			t.Errorf("%s: got %v, want %q", name, err, c.want)
@@ -84,7 +85,7 @@ func TestCiliumsMCSNeedsStandbyAndCurrentCRDs(t *testing.T) {
 	} {
 		cluster := ciliumCluster(t, "cilium", "", "clustermesh-enable-mcs-api: 'true'",
 			map[string]string{"clustermesh-apiserver": "{apiVersion: v1, kind: Service}", "v1beta1": c.resources})
-		err := cluster.preflight.checkCilium(t.Context(), Options{Mode: ModeChained, RouteByAddress: true, Standby: c.standby})
+		err := cluster.preflight.checkCilium(t.Context(), options.Options{Mode: options.ModeChained, RouteByAddress: true, Standby: c.standby})
 		if !strings.Contains(fmt.Sprint(err), c.want) {
 			t.Errorf("%+v: got %v", c, err)
 		}

@@ -20,12 +20,13 @@ import (
 	"causeway/internal/kinds"
 	"causeway/k8s"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/options"
 	"causeway/k8s/watch"
 	"causeway/lb"
 )
 
 // checkCiliumMCS accepts Cilium's MCS-API only in standby, where agents yield to it.
-func (pf preflight) checkCiliumMCS(ctx context.Context, o Options, a *ciliumAgents) error {
+func (pf preflight) checkCiliumMCS(ctx context.Context, o options.Options, a *ciliumAgents) error {
 	if !watch.CiliumEnables(cilium.MCSKey, a.config, corev1.PodSpec{}) {
 		return nil
 	}

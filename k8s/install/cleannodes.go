@@ -21,6 +21,7 @@ import (
 	"causeway/k8s/boot"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/naming"
+	"causeway/k8s/install/options"
 )
 
 // cleanPatience is how long a cleanup waits for another node to finish. It allows
@@ -32,19 +33,19 @@ const cleanPatience = 90 * time.Second
 // o needs only the namespace and the image; without a mode, that
 // and the CNI directories are detected. It changes nothing while agents are installed, in any
 // namespace. It reports the nodes that it cannot clean, and does not fail for them.
-func (c *Cluster) CleanNodes(ctx context.Context, o Options, report func(Step)) error {
+func (c *Cluster) CleanNodes(ctx context.Context, o options.Options, report func(Step)) error {
 	return cleanNodes(ctx, c, o, false, report)
 }
 
 // PurgeNodes is [Cluster.CleanNodes], and also deletes the nodes' keys and credentials.
-func PurgeNodes(ctx context.Context, c *Cluster, o Options, report func(Step)) error {
+func PurgeNodes(ctx context.Context, c *Cluster, o options.Options, report func(Step)) error {
 	return cleanNodes(ctx, c, o, true, report)
 }
 
-func cleanNodes(ctx context.Context, c *Cluster, o Options, purge bool, report func(Step)) error {
+func cleanNodes(ctx context.Context, c *Cluster, o options.Options, purge bool, report func(Step)) error {
 	return c.unlessInstalled(ctx, report, func() error {
 		if o.Mode == "" {
-			o.Mode = ModeCNI // --if-other recognizes a chained node.
+			o.Mode = options.ModeCNI // --if-other recognizes a chained node.
 			if err := c.detector.detectCNIDirs(ctx, &o); err != nil {
 				return err
 			}
@@ -84,7 +85,7 @@ func (c *Cluster) CleanRelease(ctx context.Context, namespace, image string, rep
 		// The nodes come first, since no pod starts until they are clean.
 		o.Image = image
 		err = c.CleanNodes(ctx, *o, report)
-		if !o.hasRoutes() {
+		if !o.HasRoutes() {
 			return err
 		}
 		return errors.Join(err, c.api.releaseServices(ctx, anyService, report), c.api.deleteGatewayClass(ctx, report))
@@ -138,7 +139,7 @@ func selectorText(component string) string {
 type nodeCleaner struct {
 	api      *apiClient
 	rollouts rolloutWaiter
-	o        Options
+	o        options.Options
 	report   func(Step)
 
 	set kube.Entry

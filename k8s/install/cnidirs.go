@@ -11,6 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/version"
 
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/options"
 )
 
 const gkeBinDir = "/home/kubernetes/bin"
@@ -20,7 +21,7 @@ type cniDirs struct{ bin, conf string }
 
 // detectCNIDirs sets the runtime's CNI directories if the nodes show that they
 // are not the defaults.
-func (det detector) detectCNIDirs(ctx context.Context, o *Options) error {
+func (det detector) detectCNIDirs(ctx context.Context, o *options.Options) error {
 	if o.CNI.BinDir != "" || o.CNI.ConfDir != "" {
 		return nil
 	}

@@ -17,6 +17,7 @@ import (
 
 	"causeway/k8s/controller/pool"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/options"
 	"causeway/lb/gateway"
 )
 
@@ -26,7 +27,7 @@ var errCleanup = errors.New("the controller's routes and addresses could not be 
 // removeDisabled removes a feature or the whole controller if the installed options
 // have it and the wanted ones do not. It runs before the new options are stored,
 // so that a repeated command finishes an interrupted one.
-func (c *Cluster) removeDisabled(ctx context.Context, has *Options, wanted Options, s Settings) error {
+func (c *Cluster) removeDisabled(ctx context.Context, has *options.Options, wanted options.Options, s Settings) error {
 	if has == nil {
 		return nil
 	}
@@ -71,7 +72,7 @@ func anyService(*corev1.Service) bool { return true }
 
 // obsoleteObjects returns the objects that are no longer wanted, in the
 // order of deletion.
-func obsoleteObjects(has, wanted Options) ([]kube.Entry, error) {
+func obsoleteObjects(has, wanted options.Options) ([]kube.Entry, error) {
 	old, err := objectEntries(has)
 	if err != nil {
 		return nil, err
@@ -85,7 +86,7 @@ func obsoleteObjects(has, wanted Options) ([]kube.Entry, error) {
 
 // cleanUp stops the controller and runs the cleanup Job. It does nothing if the
 // controller's permissions are already gone.
-func (c *Cluster) cleanUp(ctx context.Context, o Options, report func(Step)) error {
+func (c *Cluster) cleanUp(ctx context.Context, o options.Options, report func(Step)) error {
 	job, err := cleanupJob(o)
 	if err != nil {
 		return err
@@ -148,7 +149,7 @@ func condition(object *unstructured.Unstructured, kind string) (message string, 
 
 // uninstallController cleans up after the controller. A broken installation
 // must remain removable, so a failed Job is only a warning.
-func (c *Cluster) uninstallController(ctx context.Context, o Options, report func(Step)) error {
+func (c *Cluster) uninstallController(ctx context.Context, o options.Options, report func(Step)) error {
 	err := c.cleanUp(ctx, o, report)
 	if errors.Is(err, errCleanup) {
 		report(Step{Object: "routes", Did: Left, Text: "warning: " + err.Error()})

@@ -23,6 +23,7 @@ import (
 	"causeway/internal/dev/testenv"
 	"causeway/k8s"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/internal/sample"
 	"causeway/k8s/relay"
 	"causeway/k8s/watch"
 	"causeway/lb"
@@ -87,7 +88,7 @@ func TestCRDLifecycle(t *testing.T) {
 		}
 		steps = nil
 	}
-	must(nil, c.Install(ctx, testOptions(), Settings{Report: report}))
+	must(nil, c.Install(ctx, sample.Minimal(), Settings{Report: report}))
 	expect("upgrade", map[string]string{queries: Configured, unused: Configured, foreign: Left})
 
 	text, err := c.CRDs(ctx, report)

@@ -11,6 +11,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/options"
 )
 
 // detector finds out how a cluster is set up: its CIDRs, platform and CNI plugin.
@@ -19,21 +20,21 @@ type detector struct{ api *apiClient }
 
 // Detect fills in unset CIDRs and the API server address from the cluster.
 // Options that cannot be detected stay empty, and Check names the flags to pass.
-func (c *Cluster) Detect(ctx context.Context, o *Options) error {
+func (c *Cluster) Detect(ctx context.Context, o *options.Options) error {
 	if err := c.detector.detectCIDRs(ctx, o); err != nil {
 		return err
 	}
-	if o.APIServer.Host == "" && o.Mode == ModeCNI {
+	if o.APIServer.Host == "" && o.Mode == options.ModeCNI {
 		server, err := c.detector.detectAPIServer(ctx)
 		if err != nil {
 			return err
 		}
-		o.APIServer = ParseAPIServer(server)
+		o.APIServer = options.ParseAPIServer(server)
 	}
 	return c.detector.detectCNIDirs(ctx, o)
 }
 
-func (det detector) detectCIDRs(ctx context.Context, o *Options) error {
+func (det detector) detectCIDRs(ctx context.Context, o *options.Options) error {
 	if err := det.detectServiceCIDRs(ctx, o); err != nil || len(o.PodCIDRs) > 0 || o.RouteByAddress {
 		return err
 	}
@@ -66,7 +67,7 @@ func (det detector) kubeadmConfig(ctx context.Context) (config kubeadmConfig, er
 
 // readKubeadmConfig fills in options from kubeadm's cluster configuration, if
 // there is one.
-func (det detector) readKubeadmConfig(ctx context.Context, o *Options) error {
+func (det detector) readKubeadmConfig(ctx context.Context, o *options.Options) error {
 	config, err := det.kubeadmConfig(ctx)
 	if err != nil {
 		return fmt.Errorf("%w: pass --pod-cidr and --service-cidr", err)

@@ -10,12 +10,13 @@ import (
 	"causeway/identity"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/podnetwork"
+	"causeway/k8s/install/options"
 )
 
 // checkEncryption rejects the primary plugins whose traffic cannot be encrypted
 // safely. checkCilium covers Cilium.
-func (pf preflight) checkEncryption(ctx context.Context, o Options) error {
-	if !o.encryptsPods() {
+func (pf preflight) checkEncryption(ctx context.Context, o options.Options) error {
+	if !o.EncryptsPods() {
 		return nil
 	}
 	daemons, err := kube.List[appsv1.DaemonSet](ctx, pf.api, metav1.NamespaceAll, metav1.ListOptions{})

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"causeway/identity"
+	"causeway/k8s/install/options"
 )
 
 func TestPluginsThatCannotBeEncrypted(t *testing.T) {
@@ -19,7 +20,7 @@ func TestPluginsThatCannotBeEncrypted(t *testing.T) {
 		"Cilium's WireGuard": ciliumCluster(t, "cilium", "", "", nil),
 	} {
 		check := func(mode identity.Encryption) error {
-			o := Options{Mode: ModeChained, RouteByAddress: true, Encryption: mode}
+			o := options.Options{Mode: options.ModeChained, RouteByAddress: true, Encryption: mode}
 			return errors.Join(c.preflight.checkEncryption(t.Context(), o), c.preflight.checkCilium(t.Context(), o))
 		}
 		if err := check(identity.EncryptAll); (err == nil) != (want == "") || (err != nil && !strings.Contains(err.Error(), want)) {

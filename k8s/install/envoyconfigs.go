@@ -7,6 +7,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
+	"causeway/k8s/install/options"
 	"causeway/lb/gateway/envoyconfig"
 )
 
@@ -14,8 +15,8 @@ var envoyResources = []string{envoyconfig.Resource, envoyconfig.ClusterwideResou
 
 // envoyWarnings reports Envoy configurations that nothing would enforce. It
 // reports none that the user cannot list.
-func (det detector) envoyWarnings(ctx context.Context, o Options) (warnings []string) {
-	if o.Mode != ModeChained {
+func (det detector) envoyWarnings(ctx context.Context, o options.Options) (warnings []string) {
+	if o.Mode != options.ModeChained {
 		return nil
 	}
 	for _, resource := range envoyResources {

@@ -15,6 +15,7 @@ import (
 	"causeway/internal/dev/testenv"
 	"causeway/k8s/install/internal/crds"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/options"
 	"causeway/lb/gateway/envoyconfig"
 )
 
@@ -33,9 +34,9 @@ func TestEnvoyWarnings(t *testing.T) {
 		{objects: ciliums, chained: true, plugin: "cilium"},
 		{objects: ciliums, chained: true, plugin: "kindnet", want: "Cilium was not found"},
 	} {
-		var o Options
+		var o options.Options
 		if c.chained {
-			o.Mode = ModeChained
+			o.Mode = options.ModeChained
 		}
 		cluster := ciliumCluster(t, c.plugin, "", "", map[string]string{"ciliumenvoyconfigs": c.objects})
 		got := strings.Join(cluster.detector.envoyWarnings(t.Context(), o), "\n")

@@ -7,6 +7,7 @@ import (
 	utilruntime "k8s.io/apimachinery/pkg/util/runtime"
 
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/options"
 )
 
 // This file gives the test-bed the objects of single features, for clusters whose agents and
@@ -45,7 +46,7 @@ func GatewayClasses() []byte {
 }
 
 func featureObjects(namespace, file string) []runtime.Object {
-	o := Options{Namespace: namespace}
+	o := options.Options{Namespace: namespace}
 	o.Gateway.Enabled = true
 	o.WorkloadIdentity.Enabled = true
 	o.TLSInspection.Enabled = true

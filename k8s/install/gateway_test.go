@@ -14,41 +14,19 @@ import (
 
 	"causeway/internal/dev/testenv"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/internal/sample"
+	"causeway/k8s/install/options"
 )
-
-func TestGatewayOptionsAreValidated(t *testing.T) {
-	for _, c := range []struct {
-		gateway Gateway
-		pool    []string
-		want    string
-	}{
-		{gateway: Gateway{Enabled: true, Addresses: "nodes", IngressMode: "dedicated"}, pool: []string{"192.0.2.10-192.0.2.20"}},
-		{pool: []string{"2001:db8::/120"}},
-		{gateway: Gateway{Enabled: true, Addresses: "node"}, want: `--gateway-addresses "node"`},
-		{gateway: Gateway{Enabled: true, IngressMode: "own"}, want: `--ingress-mode "own"`},
-		{gateway: Gateway{IngressMode: "shared"}, want: "require --gateway"},
-		{pool: []string{"192.0.2.20-192.0.2.10"}, want: "--address-pool: "},
-		{pool: []string{"10.1.2.0/24"}, want: "overlaps the cluster's CIDR 10.1.0.0/16"},
-		{pool: []string{"10.95.255.0-10.97.0.0"}, want: "overlaps the cluster's CIDR 10.96.0.0/16"},
-	} {
-		o := testOptions()
-		o.Gateway = c.gateway
-		o.AddressPool = c.pool
-		if err := o.Check(); (err == nil) != (c.want == "") || (err != nil && !strings.Contains(err.Error(), c.want)) {
-			t.Errorf("%+v: %v", c, err)
-		}
-	}
-}
 
 // The previous release's CLI rejects stored options that it does not know.
 func TestUnusedGatewayIsNotStored(t *testing.T) {
-	o := testOptions()
+	o := sample.Minimal()
 	o.AddressPool = []string{}
 	objects, err := Objects(o)
 	if err != nil {
 		t.Fatal(err)
 	}
-	stored := objects[1].(*corev1.ConfigMap).Data[optionsKey]
+	stored := objects[1].(*corev1.ConfigMap).Data[options.StoredKey]
 	if stored == "" || strings.Contains(stored, "gateway") || strings.Contains(stored, "addressPool") {
 		t.Errorf("stored options:\n%s", stored)
 	}
@@ -143,7 +121,7 @@ func TestGatewayCRDOwnership(t *testing.T) {
 		}
 	}
 
-	o := testOptions()
+	o := sample.Minimal()
 	o.Gateway.Enabled = true
 	must(nil, c.Install(ctx, o, Settings{Report: report, DryRun: true}))
 	want("after a dry run", map[string]string{"gateways": "missing", "udproutes": "v1.5.0"})

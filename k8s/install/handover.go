@@ -14,6 +14,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/options"
 )
 
 // Helm adopts an existing object only if it has this label and these annotations.
@@ -25,7 +26,7 @@ const (
 
 // Stored is Installed, but also returns the options of a Helm release, including
 // those that its setup Job has detected.
-func (c *Cluster) Stored(ctx context.Context, namespace string) (*Options, error) {
+func (c *Cluster) Stored(ctx context.Context, namespace string) (*options.Options, error) {
 	o, err := c.Installed(ctx, namespace)
 	if !errors.Is(err, ErrHelmRelease) {
 		return o, err
@@ -37,7 +38,7 @@ func (c *Cluster) Stored(ctx context.Context, namespace string) (*Options, error
 		return nil, fmt.Errorf("the Helm release has no ConfigMap %s/%s with its options: "+
 			"run helm upgrade, which stores them", namespace, OptionsName)
 	}
-	if o, err = parseStored(stored, yaml.UnmarshalStrict); err != nil {
+	if o, err = options.ParseStored(stored, yaml.UnmarshalStrict); err != nil {
 		return nil, err
 	}
 	c.api.followGrowth(ctx, stored, o)

@@ -9,12 +9,14 @@ import (
 
 	"causeway/k8s/install/internal/jsontree"
 	"causeway/k8s/install/internal/naming"
+	"causeway/k8s/install/internal/sample"
+	"causeway/k8s/install/options"
 )
 
-func withPodSettings(o *Options) {
+func withPodSettings(o *options.Options) {
 	o.ClustersetDNS.Enabled = true
 	o.NodeCredentials = true
-	o.Controller.Replicas, o.MTU, o.Agent.UpdateStrategy = 3, 1400, ParseUpdateStrategy("2")
+	o.Controller.Replicas, o.MTU, o.Agent.UpdateStrategy = 3, 1400, options.ParseUpdateStrategy("2")
 	for name, w := range o.Workloads() {
 		w.PodLabels = map[string]string{"team": name, "tier": "1", naming.LabelComponent: "other"}
 		w.PodAnnotations = map[string]string{"example.com/note": `a: "b", {{c}}`, "causeway.io/config": "other"}
@@ -29,9 +31,9 @@ func jobValues(objects map[string]any, namespace string) string {
 }
 
 // checkJobOptions checks that the setup Job's options describe the same objects as o.
-func checkJobOptions(t *testing.T, name string, o Options, objects map[string]any) {
+func checkJobOptions(t *testing.T, name string, o options.Options, objects map[string]any) {
 	t.Helper()
-	r, err := parseRelease("causeway", o.Namespace, jobValues(objects, o.Namespace))
+	r, err := options.ParseRelease("causeway", o.Namespace, jobValues(objects, o.Namespace))
 	if err != nil {
 		t.Fatalf("%s: %v", name, err)
 	}
@@ -62,12 +64,12 @@ func TestSetupJobAcceptsWhatHelmPasses(t *testing.T) {
 		"{mode: chained, encryption: '', masquerade: {enabled: false}}":                    "",
 		"{image: '', enabled: true, global: {password: hunter2}}":                          `"image":"causeway/clustermesh:dev"`,
 	} {
-		objects, err := renderWith(t, testOptions(), values)
+		objects, err := renderWith(t, sample.Minimal(), values)
 		if err != nil {
 			t.Errorf("%s: %v", values, err)
 			continue
 		}
-		r, err := parseRelease("cw", DefaultNamespace, jobValues(objects, DefaultNamespace))
+		r, err := options.ParseRelease("cw", DefaultNamespace, jobValues(objects, DefaultNamespace))
 		r.SetDefaults()
 		if err == nil {
 			err = r.Check()
@@ -86,8 +88,8 @@ func TestChartFindsThePluginDirectoryOfGKE(t *testing.T) {
 		chartutil.DefaultCapabilities.KubeVersion = v
 	}(chartutil.DefaultCapabilities.KubeVersion)
 	chartutil.DefaultCapabilities.KubeVersion.Version = "v1.31.5-gke.1169000"
-	for values, want := range map[string]string{"": gkeBinDir, "cni: {binDir: /opt/cni/bin}": DefaultCNIBinDir} {
-		objects, err := renderWith(t, testOptions(), values)
+	for values, want := range map[string]string{"": gkeBinDir, "cni: {binDir: /opt/cni/bin}": options.DefaultCNIBinDir} {
+		objects, err := renderWith(t, sample.Minimal(), values)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -18,6 +18,7 @@ import (
 	"causeway/internal/wait"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/podstatus"
+	"causeway/k8s/install/options"
 )
 
 // pullPatience covers the kubelet's retries after 10 s and 30 s, so that a registry's
@@ -48,7 +49,7 @@ type ImageCheck struct {
 // the previous version lacks. A bad image would otherwise stop an agent and an etcd member.
 // If the pod gets no chance to run in time, it only warns, because the upgrade may be the repair.
 func (c *Cluster) CheckUpgradeImage(
-	ctx context.Context, has, o Options, timeout time.Duration, report func(Step),
+	ctx context.Context, has, o options.Options, timeout time.Duration, report func(Step),
 ) (ImageCheck, error) {
 	before := flagsNewerThan(&has, version.Previous)
 	after := flagsNewerThan(&o, version.Previous)
@@ -87,7 +88,7 @@ func (c *Cluster) CheckUpgradeImage(
 }
 
 // flagsNewerThan returns the flags of the options in use that a version lacks.
-func flagsNewerThan(o *Options, target string) (flags []string) {
+func flagsNewerThan(o *options.Options, target string) (flags []string) {
 	for _, option := range installopt.All {
 		if version.After(option.Since, target) && option.IsSet(o) {
 			flags = append(flags, "--"+option.Flag)
@@ -98,7 +99,7 @@ func flagsNewerThan(o *Options, target string) (flags []string) {
 
 // CheckRollbackImage runs the options' image in a pod, and returns its version. It
 // rejects all but the previous one: the tag may have been deleted or moved since the upgrade.
-func (c *Cluster) CheckRollbackImage(ctx context.Context, o Options) (string, error) {
+func (c *Cluster) CheckRollbackImage(ctx context.Context, o options.Options) (string, error) {
 	found, err := c.api.imageVersion(ctx, o)
 	if err != nil && !errors.Is(err, errNoVersion) {
 		return "", fmt.Errorf("%w; --check=false proceeds anyway", err)
@@ -115,7 +116,7 @@ func (c *Cluster) CheckRollbackImage(ctx context.Context, o Options) (string, er
 }
 
 // imageVersion has a pod print the version of the options' image.
-func (c *apiClient) imageVersion(ctx context.Context, o Options) (string, error) {
+func (c *apiClient) imageVersion(ctx context.Context, o options.Options) (string, error) {
 	pod, err := imageCheckPod(o)
 	if err != nil {
 		return "", err

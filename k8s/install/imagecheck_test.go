@@ -9,6 +9,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"causeway/internal/version"
+	"causeway/k8s/install/options"
 )
 
 // Only a broken image rejects an upgrade. Other failures are warnings.
@@ -40,7 +41,7 @@ func TestOnlyTheImagesOwnFailureCounts(t *testing.T) {
 
 func TestUpgradeContinuesIfNoPodCanCheckItsImage(t *testing.T) {
 	cluster := clusterOf(t, map[string]string{"pods": forbidden})
-	has := Options{ClusterName: "east", Namespace: DefaultNamespace, Image: "causeway:old"}
+	has := options.Options{ClusterName: "east", Namespace: DefaultNamespace, Image: "causeway:old"}
 	has.SetDefaults()
 	wanted := has
 	wanted.Image = "causeway:new"
@@ -60,7 +61,7 @@ func clusterPrinting(t *testing.T, output string) *Cluster {
 func versionLine(v string) string { return "clustermesh " + v + " go1.26.1 linux/amd64" }
 
 func TestUpgradeReadsTheImagesVersion(t *testing.T) {
-	has := Options{ClusterName: "east", Namespace: DefaultNamespace, Image: "causeway:old"}
+	has := options.Options{ClusterName: "east", Namespace: DefaultNamespace, Image: "causeway:old"}
 	has.SetDefaults()
 	wanted := has
 	wanted.Image = "causeway:new"
@@ -89,7 +90,7 @@ func TestUpgradeReadsTheImagesVersion(t *testing.T) {
 
 func TestNewOptionNeedsANewImage(t *testing.T) {
 	markNew(t, "max-connections")
-	has := Options{ClusterName: "east", Namespace: DefaultNamespace, Image: "causeway:installed"}
+	has := options.Options{ClusterName: "east", Namespace: DefaultNamespace, Image: "causeway:installed"}
 	has.SetDefaults()
 	wanted := has
 	wanted.Limits.Connections = 500_000
@@ -103,7 +104,7 @@ func TestNewOptionNeedsANewImage(t *testing.T) {
 }
 
 func TestRollbackAcceptsOnlyThePreviousImage(t *testing.T) {
-	o := Options{ClusterName: "east", Namespace: DefaultNamespace}
+	o := options.Options{ClusterName: "east", Namespace: DefaultNamespace}
 	o.SetDefaults()
 	for v, accepted := range map[string]bool{
 		version.Previous: true, version.Previous + "-dev": true, version.Number: false, "0.0.9": false, "(devel)": false,

@@ -14,6 +14,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/options"
 )
 
 // ErrNotInstalled means that the namespace has no installation.
@@ -39,11 +40,11 @@ func NewStoreToken() string { return strings.ToLower(rand.Text()) }
 
 // Installed returns the options of the installation in a namespace, or
 // ErrNotInstalled if there is none.
-func (c *Cluster) Installed(ctx context.Context, namespace string) (*Options, error) {
+func (c *Cluster) Installed(ctx context.Context, namespace string) (*options.Options, error) {
 	return c.api.installed(ctx, namespace)
 }
 
-func (c *apiClient) installed(ctx context.Context, namespace string) (*Options, error) {
+func (c *apiClient) installed(ctx context.Context, namespace string) (*options.Options, error) {
 	configMap, err := kube.Get[corev1.ConfigMap](ctx, c, namespace, OptionsName)
 	switch {
 	case apierrors.IsNotFound(err):
@@ -54,7 +55,7 @@ func (c *apiClient) installed(ctx context.Context, namespace string) (*Options, 
 	case err != nil:
 		return nil, fmt.Errorf("the API server %s: %w", c.Host, err)
 	}
-	o, err := parseStored(configMap, yaml.UnmarshalStrict)
+	o, err := options.ParseStored(configMap, yaml.UnmarshalStrict)
 	if err != nil {
 		return nil, fmt.Errorf("ConfigMap %s/%s has no options that this version can read: %w",
 			namespace, OptionsName, err)
@@ -92,7 +93,7 @@ func (c *apiClient) helmRelease(ctx context.Context, namespace string) string {
 
 // Install creates or updates objects to match the options. It is idempotent. It
 // does not wait for pods; see Wait.
-func (c *Cluster) Install(ctx context.Context, o Options, s Settings) error {
+func (c *Cluster) Install(ctx context.Context, o options.Options, s Settings) error {
 	has, err := c.Installed(ctx, o.Namespace)
 	if err != nil && !errors.Is(err, ErrNotInstalled) {
 		return err

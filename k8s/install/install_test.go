@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"net/netip"
 	"slices"
 	"strings"
 	"testing"
@@ -23,17 +22,9 @@ import (
 	"causeway/k8s/install/internal/jsontree"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/naming"
-	"causeway/k8s/settings"
+	"causeway/k8s/install/internal/sample"
+	"causeway/k8s/install/options"
 )
-
-func testOptions() Options {
-	o := Options{
-		ClusterName: "east", PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.1.0.0/16")}, ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("10.96.0.0/16")},
-		APIServer: ParseAPIServer("192.0.2.1:6443"), Etcd: Etcd{Token: "0123456789abcdef"},
-	}
-	o.SetDefaults()
-	return o
-}
 
 // stepLog records the reported steps.
 type stepLog []Step
@@ -70,8 +61,8 @@ func TestOnARealAPIServer(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	o := testOptions()
-	install := func(o Options, s Settings) (steps stepLog, err error) {
+	o := sample.Minimal()
+	install := func(o options.Options, s Settings) (steps stepLog, err error) {
 		t.Helper()
 		s.Report = func(s Step) { steps = append(steps, s) }
 		err = c.Install(ctx, o, s)
@@ -115,7 +106,7 @@ func TestOnARealAPIServer(t *testing.T) {
 		}
 	})
 	t.Run("ranges are detected", func(t *testing.T) {
-		got := Options{Mode: ModeChained}
+		got := options.Options{Mode: options.ModeChained}
 		if err := c.Detect(ctx, &got); err != nil || len(got.ServiceCIDRs) != 1 ||
 			got.ServiceCIDRs[0] != o.ServiceCIDRs[0] || len(got.PodCIDRs) != 0 {
 			t.Errorf("got %v, %v", got, err)
@@ -129,12 +120,12 @@ func TestOnARealAPIServer(t *testing.T) {
 		if _, err := c.CoreV1().ConfigMaps("kube-system").Create(ctx, kubeadm, metav1.CreateOptions{}); err != nil {
 			t.Fatal(err)
 		}
-		got = Options{Mode: ModeChained}
+		got = options.Options{Mode: options.ModeChained}
 		if err := c.Detect(ctx, &got); err != nil || len(got.PodCIDRs) != 2 ||
 			got.ServiceCIDRs[0] != o.ServiceCIDRs[0] {
 			t.Errorf("got %v, %v", got, err)
 		}
-		if err := c.Detect(ctx, &Options{Mode: ModeCNI}); err == nil || !strings.Contains(err.Error(), "--api-server") {
+		if err := c.Detect(ctx, &options.Options{Mode: options.ModeCNI}); err == nil || !strings.Contains(err.Error(), "--api-server") {
 			t.Errorf("an API server on the loopback: %v", err)
 		}
 	})
@@ -155,8 +146,8 @@ func TestOnARealAPIServer(t *testing.T) {
 			t.Fatal(err)
 		}
 		chained := o
-		chained.Mode = ModeChained
-		chained.APIServer = APIServer{}
+		chained.Mode = options.ModeChained
+		chained.APIServer = options.APIServer{}
 		check := func(address, want string) {
 			t.Helper()
 			pod.Status.Phase = corev1.PodRunning
@@ -373,73 +364,6 @@ func prepareCluster(t *testing.T, c *testClient) {
 	}
 }
 
-func TestOptionsSayWhatIsWrong(t *testing.T) {
-	for want, change := range map[string]func(*Options){
-		"--pod-cidr":                  func(o *Options) { o.PodCIDRs = nil },
-		"--service-cidr":              func(o *Options) { o.ServiceCIDRs = nil },
-		"--cluster-name":              func(o *Options) { o.ClusterName = "East 1" },
-		"--namespace":                 func(o *Options) { o.Namespace = "a b" },
-		"--image":                     func(o *Options) { o.Image = "a b" },
-		"--mode":                      func(o *Options) { o.Mode = "other" },
-		"--encryption":                func(o *Options) { o.Encryption = "some" },
-		"write 192.0.2.0/24":          func(o *Options) { o.Masquerade.Exclude = []netip.Prefix{netip.MustParsePrefix("192.0.2.1/24")} },
-		"not one of auto, on and off": func(o *Options) { o.BigTCP = "yes" },
-		"--routing: ":                 func(o *Options) { o.Routing = "native" },
-		"or --routing tunnel":         func(o *Options) { o.Routing = "hybrid" },
-		"hybrid is not supported": func(o *Options) {
-			o.Mode = ModeChained
-			o.Encryption = "off"
-			o.Routing = "hybrid"
-		},
-		"--lb-algorithm: want random or maglev": func(o *Options) { o.LoadBalancer.Algorithm = "round-robin" },
-		"DenyServiceExternalIPs": func(o *Options) {
-			o.Mode = ModeChained
-			o.Encryption = "off"
-			o.LoadBalancer.IgnoreExternalIPs = true
-		},
-		"--big-tcp on is not supported": func(o *Options) {
-			o.Mode = ModeChained
-			o.Encryption = "off"
-			o.BigTCP = "on"
-		},
-		"the primary CNI plugin masquerades": func(o *Options) {
-			o.Mode = ModeChained
-			o.Encryption = "off"
-			o.Masquerade.Enabled = new(true)
-		},
-		"--masquerade=false": func(o *Options) {
-			o.Masquerade = settings.Masquerade{
-				Enabled: new(false), Exclude: []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")},
-			}
-		},
-		"--api-server":         func(o *Options) { o.APIServer = ParseAPIServer("https://192.0.2.1:6443") },
-		"--etcd-members 2":     func(o *Options) { o.Etcd.Members = 2 },
-		"--etcd-storage-size":  func(o *Options) { o.Etcd.StorageSize = "much" },
-		"--etcd-storage-class": func(o *Options) { o.Etcd.StorageClass = "Fast One" },
-		"the etcd token":       func(o *Options) { o.Etcd.Token = "$(x)" },
-		"overlap":              func(o *Options) { o.ServiceCIDRs = o.PodCIDRs },
-		"--etcd-nodes a,b":     func(o *Options) { o.Etcd.Nodes = []string{"a", "b"} },
-		"--etcd-nodes a,b,a":   func(o *Options) { o.Etcd.Nodes = []string{"a", "b", "a"} },
-		"mutually exclusive": func(o *Options) {
-			o.Etcd.Nodes = []string{"a", "b", "c"}
-			o.Etcd.StorageClass = "fast"
-		},
-		"--cni-bin-dir":          func(o *Options) { o.CNI.BinDir = "bin" },
-		"--cni-conf-dir":         func(o *Options) { o.CNI.ConfDir = "/etc/../x y" },
-		"--etcd-members 0: want": func(o *Options) { o.Etcd.Members = 0 },
-	} {
-		o := testOptions()
-		change(&o)
-		if err := o.Check(); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("got %v, want %q", err, want)
-		}
-	}
-	o := testOptions()
-	if err := o.Check(); err != nil {
-		t.Error(err)
-	}
-}
-
 func TestAPIServer(t *testing.T) {
 	for host, want := range map[string]string{
 		"https://192.0.2.1:6443": "192.0.2.1:6443", "https://api.east": "api.east:443", "https://[2001:db8::1]:6443": "[2001:db8::1]:6443",
@@ -456,7 +380,7 @@ func TestAPIServer(t *testing.T) {
 // TestRulesAreTheLeast lists the permissions that an agent must never get, so
 // that any extension needs a review here.
 func TestRulesAreTheLeast(t *testing.T) {
-	mirror := objectOf[rbacv1.ClusterRole](t, testOptions(), "ClusterRole", mirrorRoleName)
+	mirror := objectOf[rbacv1.ClusterRole](t, sample.Minimal(), "ClusterRole", mirrorRoleName)
 	for _, rule := range AgentRules() {
 		for _, generated := range mirror.Rules {
 			if slices.Contains(rule.Resources, generated.Resources[0]) &&

@@ -16,6 +16,7 @@ import (
 	"causeway/internal/version"
 	"causeway/k8s/install/internal/jsontree"
 	"causeway/k8s/install/internal/naming"
+	"causeway/k8s/install/internal/sample"
 	"causeway/observe/api"
 )
 
@@ -35,7 +36,7 @@ func podWith(spec corev1.PodSpec, ready corev1.ConditionStatus) corev1.Pod {
 }
 
 func currentPod(t *testing.T, component string) corev1.Pod {
-	return podWith(podOf(t, testOptions(), component).Spec, corev1.ConditionTrue)
+	return podWith(podOf(t, sample.Minimal(), component).Spec, corev1.ConditionTrue)
 }
 
 func unsupportedPod(ready corev1.ConditionStatus) corev1.Pod {

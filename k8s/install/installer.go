@@ -14,6 +14,7 @@ import (
 	"causeway/internal/version"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/naming"
+	"causeway/k8s/install/options"
 )
 
 // UnknownVersion marks an image that nothing has verified. No rollback returns to it.
@@ -25,7 +26,7 @@ const annotationInstaller = "causeway.io/installer"
 
 // installerOf returns the value of annotationInstaller for the options' image. A rollback
 // finds its image by it, so it must not advance while the previous version runs.
-func (c *apiClient) installerOf(ctx context.Context, o Options, s Settings) string {
+func (c *apiClient) installerOf(ctx context.Context, o options.Options, s Settings) string {
 	if s.ImageVersion != "" {
 		return s.ImageVersion
 	}

@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"causeway/internal/version"
+	"causeway/k8s/install/options"
 )
 
 func TestInstallerFollowsTheImage(t *testing.T) {
@@ -25,7 +26,7 @@ func TestInstallerFollowsTheImage(t *testing.T) {
 				"}}, spec: {template: {spec: {containers: [{image: old}]}}}}",
 		})
 
-		o := Options{Namespace: DefaultNamespace, Image: c.image}
+		o := options.Options{Namespace: DefaultNamespace, Image: c.image}
 		if got := cluster.api.installerOf(t.Context(), o, c.settings); got != c.want {
 			t.Errorf("%s: got %q, want %q", name, got, c.want)
 		}

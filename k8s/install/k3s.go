@@ -9,6 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"causeway/k8s/install/internal/podnetwork"
+	"causeway/k8s/install/options"
 )
 
 // k3sArgsAnnotation has a k3s node's arguments as a JSON list, including those from its
@@ -16,8 +17,8 @@ import (
 const k3sArgsAnnotation = "k3s.io/node-args"
 
 // k3sWarnings reports k3s's embedded policy controller in cni mode.
-func k3sWarnings(s podnetwork.Survey, o Options) []string {
-	if o.Mode != ModeCNI || !k3sEnforcesPolicies(s.Nodes) {
+func k3sWarnings(s podnetwork.Survey, o options.Options) []string {
+	if o.Mode != options.ModeCNI || !k3sEnforcesPolicies(s.Nodes) {
 		return nil
 	}
 	return []string{"k3s's embedded network policy controller does not know other clusters' pods, " +

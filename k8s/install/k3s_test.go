@@ -6,6 +6,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"causeway/k8s/install/internal/podnetwork"
+	"causeway/k8s/install/options"
 )
 
 func TestWarningAboutK3sPolicyController(t *testing.T) {
@@ -20,17 +21,17 @@ func TestWarningAboutK3sPolicyController(t *testing.T) {
 		mode, kubelet, args string
 		want                int
 	}{
-		{ModeCNI, k3s, `["server"]`, 1},
-		{ModeCNI, k3s, "", 1},
-		{ModeCNI, k3s, `["server","--disable-network-policy","false"]`, 1},
-		{ModeCNI, k3s, `["server","--disable-network-policy","true"]`, 0},
-		{ModeCNI, k3s, `["server","--disable-network-policy","--flannel-backend","none"]`, 0},
-		{ModeCNI, k3s, `["server","--disable-network-policy"]`, 0},
-		{ModeChained, k3s, `["server"]`, 0},
-		{ModeCNI, "v1.34.1", "", 0},
+		{options.ModeCNI, k3s, `["server"]`, 1},
+		{options.ModeCNI, k3s, "", 1},
+		{options.ModeCNI, k3s, `["server","--disable-network-policy","false"]`, 1},
+		{options.ModeCNI, k3s, `["server","--disable-network-policy","true"]`, 0},
+		{options.ModeCNI, k3s, `["server","--disable-network-policy","--flannel-backend","none"]`, 0},
+		{options.ModeCNI, k3s, `["server","--disable-network-policy"]`, 0},
+		{options.ModeChained, k3s, `["server"]`, 0},
+		{options.ModeCNI, "v1.34.1", "", 0},
 	} {
 		s := podnetwork.Survey{Nodes: []corev1.Node{node(tc.kubelet, `["agent"]`), node(tc.kubelet, tc.args)}}
-		if got, err := checkPlatform(s, Options{Mode: tc.mode}, false); err != nil || len(got) != tc.want {
+		if got, err := checkPlatform(s, options.Options{Mode: tc.mode}, false); err != nil || len(got) != tc.want {
 			t.Errorf("%+v: %q, %v", tc, got, err)
 		}
 	}

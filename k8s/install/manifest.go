@@ -9,20 +9,21 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/options"
 )
 
 // Manifest returns an installation as YAML documents, without the CA's Secret.
-func Manifest(o Options) ([]byte, error) {
+func Manifest(o options.Options) ([]byte, error) {
 	return manifest(o, func(all []kube.Entry) []kube.Entry { return all })
 }
 
 // Manifest is like the function Manifest, but omits and reports the objects
 // that this cluster's version does not support.
-func (c *Cluster) Manifest(ctx context.Context, o Options, report func(Step)) ([]byte, error) {
+func (c *Cluster) Manifest(ctx context.Context, o options.Options, report func(Step)) ([]byte, error) {
 	return manifest(o, func(all []kube.Entry) []kube.Entry { return c.api.supported(ctx, all, report) })
 }
 
-func manifest(o Options, filter func([]kube.Entry) []kube.Entry) ([]byte, error) {
+func manifest(o options.Options, filter func([]kube.Entry) []kube.Entry) ([]byte, error) {
 	if err := o.Check(); err != nil {
 		return nil, err
 	}
@@ -51,7 +52,7 @@ func documents(all []kube.Entry) ([]byte, error) {
 
 // Objects returns an installation's objects in creation order, except for the CA's Secret.
 // The options must have passed Check.
-func Objects(o Options) ([]runtime.Object, error) { return allObjects(o) }
+func Objects(o options.Options) ([]runtime.Object, error) { return allObjects(o) }
 
 // AgentConfig returns the configuration that all agents of an installation share.
-func AgentConfig(o Options) (string, error) { return renderAgentConfig(o) }
+func AgentConfig(o options.Options) (string, error) { return renderAgentConfig(o) }

@@ -9,14 +9,15 @@ import (
 
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/naming"
+	"causeway/k8s/install/options"
 	"causeway/k8s/watch"
 )
 
 // keepAgentWrites binds mirrorRoleName for the old agents when a change turns
 // on the node API. Their slices would otherwise be stale for as long as one of them
 // leads. The controller deletes the binding; see k8s.MirrorGuard.EndUpgrade.
-func keepAgentWrites(ctx context.Context, c *apiClient, has *Options, o Options, report func(Step)) error {
-	if has == nil || has.hasNodeAPI() || !o.hasNodeAPI() {
+func keepAgentWrites(ctx context.Context, c *apiClient, has *options.Options, o options.Options, report func(Step)) error {
+	if has == nil || has.HasNodeAPI() || !o.HasNodeAPI() {
 		return nil
 	}
 	owner, err := findObject[rbacv1.ClusterRole](ctx, c, "", AgentName)

@@ -9,6 +9,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/options"
 )
 
 // Rules holds the Prometheus alerting rules documented in docs/use/alerts.md.
@@ -17,7 +18,7 @@ import (
 var Rules string
 
 // checkMonitoring rejects objects whose CRD the cluster does not have.
-func (pf preflight) checkMonitoring(ctx context.Context, o Options) error {
+func (pf preflight) checkMonitoring(ctx context.Context, o options.Options) error {
 	if o.Release != "" { // Helm rejects them itself, and a parent chart may add the CRDs after the hook.
 		return nil
 	}

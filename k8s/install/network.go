@@ -13,11 +13,12 @@ import (
 
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/podnetwork"
+	"causeway/k8s/install/options"
 )
 
 // checkNetwork rejects ModeCNI in a cluster that already has a pod network.
-func (pf preflight) checkNetwork(ctx context.Context, o Options) error {
-	if o.Mode != ModeCNI {
+func (pf preflight) checkNetwork(ctx context.Context, o options.Options) error {
+	if o.Mode != options.ModeCNI {
 		return nil
 	}
 	all, err := kube.List[appsv1.DaemonSet](ctx, pf.api, metav1.NamespaceAll, metav1.ListOptions{})
@@ -48,7 +49,7 @@ var errSecondPlugin = errors.New("cannot be a second CNI plugin")
 
 func anotherNetwork(how string) error {
 	return fmt.Errorf("%s, and Causeway %w: pass --mode %s to keep the existing pod network",
-		how, errSecondPlugin, ModeChained)
+		how, errSecondPlugin, options.ModeChained)
 }
 
 // checkUnused rejects a cluster whose pod network comes from anything but an

@@ -7,11 +7,13 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"causeway/k8s/install/options"
 )
 
 // wantTaken checks whether Causeway may become a cluster's CNI plugin. An empty
 // want means that it may.
-func wantTaken(t *testing.T, c *testClient, o Options, want string) {
+func wantTaken(t *testing.T, c *testClient, o options.Options, want string) {
 	t.Helper()
 	err := c.CheckCluster(t.Context(), o)
 	if (want == "" && err != nil) || (want != "" &&
@@ -62,7 +64,7 @@ func setReady(t *testing.T, c *testClient, name string, ready corev1.ConditionSt
 
 // testTakeover detects an existing pod network from pods and nodes, without a
 // DaemonSet.
-func testTakeover(t *testing.T, c *testClient, o Options) {
+func testTakeover(t *testing.T, c *testClient, o options.Options) {
 	t.Run("by its pods", func(t *testing.T) {
 		runningPod(t, c, "static", "node1", true)
 		wantTaken(t, c, o, "")
@@ -78,7 +80,7 @@ func testTakeover(t *testing.T, c *testClient, o Options) {
 // testNotTakenFromItself checks that Causeway can be reinstalled after a purge,
 // although pods still have its addresses. A pod that another plugin has
 // connected since then prevents it.
-func testNotTakenFromItself(t *testing.T, c *testClient, o Options) {
+func testNotTakenFromItself(t *testing.T, c *testClient, o options.Options) {
 	setReady(t, c, "node2", corev1.ConditionTrue)
 	wantTaken(t, c, o, "")
 	system := c.CoreV1().Namespaces()

@@ -17,6 +17,7 @@ import (
 
 	"causeway/internal/dev/testenv"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/internal/sample"
 	"causeway/k8s/objects"
 	"causeway/lb/gateway"
 	"causeway/lb/routing"
@@ -48,7 +49,7 @@ func TestListenerWithAnUnknownFilterIsNotAccepted(t *testing.T) {
 	c, err := Open(cp.admin)
 	must(err)
 
-	o := testOptions()
+	o := sample.Minimal()
 	access, err := kube.Entries(controllerAccess(o))
 	must(err)
 	must(c.api.apply(ctx, append(access, newerGatewayCRDs(t)...), false, false, func(Step) {}))

@@ -11,6 +11,7 @@ import (
 
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/podnetwork"
+	"causeway/k8s/install/options"
 	"causeway/k8s/nodecidrs"
 )
 
@@ -26,8 +27,8 @@ var errNoPodCIDRs = errors.New("neither the cluster nor any Node has a pod CIDR:
 	"set --pod-cidr to an unused CIDR, such as 10.244.0.0/16, and enable --allocate-node-cidrs")
 
 // checkPodCIDRSource rejects a cluster that has no pod CIDRs at all, as after a plain kubeadm init.
-func (pf preflight) checkPodCIDRSource(ctx context.Context, o Options) error {
-	if o.Mode != ModeCNI || len(o.PodCIDRs) > 0 || o.NodeCIDRs.Allocate {
+func (pf preflight) checkPodCIDRSource(ctx context.Context, o options.Options) error {
+	if o.Mode != options.ModeCNI || len(o.PodCIDRs) > 0 || o.NodeCIDRs.Allocate {
 		return nil
 	}
 
@@ -47,8 +48,8 @@ func lackPodCIDRs(nodes []corev1.Node) bool {
 }
 
 // checkNodeCIDRs rejects a new installation whose nodes would get no pod CIDR.
-func (pf preflight) checkNodeCIDRs(ctx context.Context, o Options) error {
-	if o.Mode != ModeCNI {
+func (pf preflight) checkNodeCIDRs(ctx context.Context, o options.Options) error {
+	if o.Mode != options.ModeCNI {
 		return nil
 	}
 	if _, err := pf.installed(ctx, o.Namespace); !errors.Is(err, ErrNotInstalled) {
@@ -64,20 +65,20 @@ func (pf preflight) checkNodeCIDRs(ctx context.Context, o Options) error {
 	case !o.NodeCIDRs.Allocate:
 		return nil
 	}
-	if err := o.nodePools().CheckRoom(allocationNodes(nodes)); err != nil {
+	if err := o.NodePools().CheckRoom(allocationNodes(nodes)); err != nil {
 		return fmt.Errorf("%w: use a larger --pod-cidr, or a longer mask for each node", err)
 	}
 	return nil
 }
 
 // allocatorWarnings compares the options with who has allocated the Nodes' CIDRs.
-func allocatorWarnings(s podnetwork.Survey, o Options) []string {
+func allocatorWarnings(s podnetwork.Survey, o options.Options) []string {
 	for _, n := range allocationNodes(s.Nodes) {
 		switch {
 		case o.NodeCIDRs.Allocate && n.ByKubernetes():
 			return []string{fmt.Sprintf("--allocate-node-cidrs has no effect, because %s has allocated "+
 				"the pod CIDR of node %s", n.Allocator, n.Name)}
-		case !o.NodeCIDRs.Allocate && o.Mode == ModeCNI && n.Allocator == nodecidrs.Name:
+		case !o.NodeCIDRs.Allocate && o.Mode == options.ModeCNI && n.Allocator == nodecidrs.Name:
 			return []string{fmt.Sprintf("Causeway has allocated the pod CIDR of node %s: "+
 				"without --allocate-node-cidrs, new nodes need one from Kubernetes", n.Name)}
 		}

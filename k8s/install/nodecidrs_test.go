@@ -16,6 +16,8 @@ import (
 
 	"causeway/internal/dev/testenv"
 	"causeway/k8s/install/internal/podnetwork"
+	"causeway/k8s/install/internal/sample"
+	"causeway/k8s/install/options"
 	"causeway/k8s/nodecidrs"
 )
 
@@ -27,7 +29,7 @@ func TestInvalidNodeCIDROptions(t *testing.T) {
 		"{mode: cni, podCIDRs: ['fd00::/104'], nodeCIDRs: {allocate: true}}":                  "ipv6 64: must be from 104 to 125",
 		"{mode: cni, podCIDRs: [10.1.0.0/16], nodeCIDRs: {allocate: true, maskSizeIPv4: 30}}": "from 16 to 29",
 	} {
-		if err := new(decoded[Options](t, given)).Check(); !strings.Contains(fmt.Sprint(err), want) {
+		if err := new(decoded[options.Options](t, given)).Check(); !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("%s: got %v, want %q", given, err, want)
 		}
 	}
@@ -43,7 +45,7 @@ func TestNodeCIDRAllocation(t *testing.T) {
 		}
 	}
 	cp := startControlPlane(t)
-	o := testOptions()
+	o := sample.Minimal()
 	var replicas sync.WaitGroup
 	defer replicas.Wait()
 	ctx, cancel := context.WithCancel(t.Context())
@@ -99,7 +101,7 @@ func TestNodeCIDRAllocation(t *testing.T) {
 		client, err := nodecidrs.NewClient(asController, o.Namespace)
 		check(err)
 		log := slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn}))
-		replicas.Go(func() { nodecidrs.Allocator{Client: client, Pools: o.nodePools(), Log: log}.Run(ctx) })
+		replicas.Go(func() { nodecidrs.Allocator{Client: client, Pools: o.NodePools(), Log: log}.Run(ctx) })
 	}
 	for i := range 10 {
 		check(create(kubelet, fmt.Sprint("m", i), "", ""))
@@ -115,7 +117,7 @@ func TestNodeCIDRAllocation(t *testing.T) {
 		return len(distinct) == 20 && !distinct[""]
 	})
 	check(patch(kubelet, label))
-	if got := allocatorWarnings(s, testOptions()); len(got) != 1 {
+	if got := allocatorWarnings(s, sample.Minimal()); len(got) != 1 {
 		t.Errorf("turning allocation off warns %q", got)
 	}
 
@@ -145,12 +147,12 @@ func TestPlanNamesBothFlagsWithoutPodCIDRs(t *testing.T) {
 			"nodes": "[{metadata: {name: a}, spec: " + spec + ", status: {addresses: [{type: InternalIP, address: 192.0.2.1}]}}]",
 			"pods":  "[]",
 		})
-		o := testOptions()
-		o.Mode = ModeCNI
+		o := sample.Minimal()
+		o.Mode = options.ModeCNI
 		o.PodCIDRs = nil
-		o.APIServer = ParseAPIServer("192.0.2.1:6443")
+		o.APIServer = options.ParseAPIServer("192.0.2.1:6443")
 
-		_, err := c.Plan(t.Context(), nil, &o, Planning{})
+		_, err := c.Plan(t.Context(), nil, &o, options.Planning{})
 		if errors.Is(err, errNoPodCIDRs) != want {
 			t.Errorf("with the Node spec %s: %v", spec, err)
 		}

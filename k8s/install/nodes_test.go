@@ -10,6 +10,9 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/client-go/rest"
+
+	"causeway/k8s/install/internal/sample"
+	"causeway/k8s/install/options"
 )
 
 func testClusterNode(name, zone string, taints ...corev1.Taint) corev1.Node {
@@ -71,7 +74,7 @@ func TestCNIDirsOfDistributions(t *testing.T) {
 // An existing etcd skips the placement checks, which would reject the upgrade
 // of a cluster that has lost a node or its StorageClass.
 func TestStoreThatHasItsPlaces(t *testing.T) {
-	o := testOptions()
+	o := sample.Minimal()
 	kept := storedOf(t, o)
 	for _, installed := range []bool{false, true} {
 		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -91,7 +94,7 @@ func TestStoreThatHasItsPlaces(t *testing.T) {
 				answer = map[string]any{"kind": "StorageClassList", "apiVersion": "storage.k8s.io/v1", "items": []any{}}
 			case installed && strings.HasSuffix(r.URL.Path, "/"+OptionsName):
 				answer = map[string]any{
-					"kind": "ConfigMap", "apiVersion": "v1", "data": map[string]string{optionsKey: kept},
+					"kind": "ConfigMap", "apiVersion": "v1", "data": map[string]string{options.StoredKey: kept},
 				}
 			}
 			w.Header().Set("Content-Type", "application/json")

@@ -12,6 +12,7 @@ import (
 	"causeway/k8s/install/internal/jsontree"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/naming"
+	"causeway/k8s/install/options"
 )
 
 // creationOrder lists the templates that the CLI applies. Permissions precede the pods that
@@ -50,8 +51,8 @@ var creationOrder = []string{
 
 // allObjects returns an installation's objects in creation order, except for the CA's Secret.
 // The first two are the namespace and the stored options. The options must have passed Check.
-func allObjects(o Options) ([]runtime.Object, error) {
-	stored, err := o.optionsObject()
+func allObjects(o options.Options) ([]runtime.Object, error) {
+	stored, err := o.ConfigMap()
 	if err != nil {
 		return nil, err
 	}
@@ -69,7 +70,7 @@ func allObjects(o Options) ([]runtime.Object, error) {
 }
 
 // objectEntries returns the same objects in the form for the API server.
-func objectEntries(o Options) ([]kube.Entry, error) {
+func objectEntries(o options.Options) ([]kube.Entry, error) {
 	objects, err := allObjects(o)
 	if err != nil {
 		return nil, err
@@ -79,13 +80,13 @@ func objectEntries(o Options) ([]kube.Entry, error) {
 
 // setMembers adds what the chart leaves to the controller: the CLI starts all of etcd's pods at
 // once, and knows a number of members even if the controller may raise it.
-func setMembers(objects []runtime.Object, o Options) {
+func setMembers(objects []runtime.Object, o options.Options) {
 	for _, object := range objects {
 		switch object := object.(type) {
 		case *appsv1.StatefulSet:
 			object.Spec.Replicas = new(int32(o.Etcd.Members))
 		case *corev1.ConfigMap:
-			if object.Name == etcdkeeper.SpecName && o.growsStore {
+			if object.Name == etcdkeeper.SpecName && o.GrowsStore {
 				object.Data[etcdkeeper.SpecKey] = jsontree.Text(storeSpec(&o))
 			}
 		}
@@ -101,13 +102,13 @@ func namespaceObject(name string) *corev1.Namespace {
 }
 
 // storeStatefulSet returns etcd's StatefulSet.
-func storeStatefulSet(o Options) (*appsv1.StatefulSet, error) {
+func storeStatefulSet(o options.Options) (*appsv1.StatefulSet, error) {
 	return renderOne[*appsv1.StatefulSet](o, nil, "etcd/statefulset.yaml")
 }
 
 // workloadObjects returns the objects that have pods. etcd's is the first, because no agent
 // becomes ready without it.
-func workloadObjects(o Options) ([]runtime.Object, error) {
+func workloadObjects(o options.Options) ([]runtime.Object, error) {
 	objects, err := renderFiles(o, nil,
 		"etcd/statefulset.yaml", "agent/daemonset.yaml", "controller/deployment.yaml", "clusterset-dns.yaml", "ui.yaml")
 	return slices.DeleteFunc(objects, func(object runtime.Object) bool {
@@ -116,7 +117,7 @@ func workloadObjects(o Options) ([]runtime.Object, error) {
 }
 
 // renderAgentConfig returns the configuration that all agents of an installation share.
-func renderAgentConfig(o Options) (string, error) {
+func renderAgentConfig(o options.Options) (string, error) {
 	config, err := renderOne[*corev1.ConfigMap](o, nil, "agent/configmap.yaml")
 	if err != nil {
 		return "", err
@@ -125,7 +126,7 @@ func renderAgentConfig(o Options) (string, error) {
 }
 
 // renderOne returns the first object of a type in a template.
-func renderOne[T runtime.Object](o Options, extra map[string]any, file string) (none T, _ error) {
+func renderOne[T runtime.Object](o options.Options, extra map[string]any, file string) (none T, _ error) {
 	objects, err := renderFiles(o, extra, file)
 	if err != nil {
 		return none, err

@@ -27,6 +27,8 @@ import (
 	"causeway/k8s/etcdkeeper/plan"
 	"causeway/k8s/install/internal/jsontree"
 	"causeway/k8s/install/internal/naming"
+	"causeway/k8s/install/internal/sample"
+	"causeway/k8s/install/options"
 	"causeway/k8s/newnodes"
 	"causeway/k8s/nodeauth"
 	"causeway/k8s/nodecidrs"
@@ -37,7 +39,7 @@ import (
 )
 
 // objectOf returns one of the CLI's objects, by its kind and name.
-func objectOf[T any](t *testing.T, o Options, kind, name string) *T {
+func objectOf[T any](t *testing.T, o options.Options, kind, name string) *T {
 	t.Helper()
 	all, err := objectEntries(o)
 	if err != nil {
@@ -54,7 +56,7 @@ func objectOf[T any](t *testing.T, o Options, kind, name string) *T {
 }
 
 // podOf returns the pod template of a component.
-func podOf(t *testing.T, o Options, component string) corev1.PodTemplateSpec {
+func podOf(t *testing.T, o options.Options, component string) corev1.PodTemplateSpec {
 	t.Helper()
 	workloads, err := workloadObjects(o)
 	if err != nil {
@@ -73,7 +75,7 @@ func podOf(t *testing.T, o Options, component string) corev1.PodTemplateSpec {
 	return corev1.PodTemplateSpec{}
 }
 
-func configOf(t *testing.T, o Options) string {
+func configOf(t *testing.T, o options.Options) string {
 	t.Helper()
 	config, err := AgentConfig(o)
 	if err != nil {
@@ -83,7 +85,7 @@ func configOf(t *testing.T, o Options) string {
 }
 
 // controllerAccess returns the ClusterRoles of a controller that serves the gateway, and their bindings.
-func controllerAccess(o Options) []runtime.Object {
+func controllerAccess(o options.Options) []runtime.Object {
 	o.Gateway.Enabled = true
 	objects, err := renderFiles(o, nil, "controller/rbac.yaml", "controller/gateway.yaml")
 	utilruntime.Must(err)
@@ -131,7 +133,7 @@ func TestTemplatesAgreeWithTheConstants(t *testing.T) {
 	for _, constant := range []any{
 		AgentName, StoreName, ControllerName, AuthorityName, OptionsName, DNSName, WorkloadCAName, UIFlowsProxy,
 		ReaderName, OperatorName, quotaName, mirrorRoleName, networkConditionName, ExternalCIDRsEnv, EnvStage,
-		path.Dir(ControllerSocket), DefaultCNIBinDir, DefaultCNIConfDir, gkeBinDir, detectedKey, grantCRD,
+		path.Dir(ControllerSocket), options.DefaultCNIBinDir, options.DefaultCNIConfDir, gkeBinDir, detectedKey, grantCRD,
 		installopt.DefaultImage, installopt.SecretsDir, helmvalues.DetectedEnv, api.DefaultSocket,
 		ports.VXLAN, ports.WireGuard, ports.WireGuard2, ports.PolicyProxy, ports.Hubble, ports.UIAgent, ports.OIDC, ports.GlobalDNS,
 		watch.TransitService, watch.GlobalDNSService, nodeauth.TrustBundleName, nodeauth.FederationName, nodeauth.RevokedNodesName,
@@ -150,8 +152,10 @@ func TestTemplatesAgreeWithTheConstants(t *testing.T) {
 }
 
 func TestAgentsRestartWhenTheirConfigurationChanges(t *testing.T) {
-	hash := func(o Options) string { return podOf(t, o, naming.AgentComponent).Annotations["causeway.io/config"] }
-	o := testOptions()
+	hash := func(o options.Options) string {
+		return podOf(t, o, naming.AgentComponent).Annotations["causeway.io/config"]
+	}
+	o := sample.Minimal()
 	before := hash(o)
 
 	o.Image = "example.com/causeway:v2"
@@ -164,11 +168,11 @@ func TestAgentsRestartWhenTheirConfigurationChanges(t *testing.T) {
 	}
 }
 
-func storedOf(t *testing.T, o Options) string {
+func storedOf(t *testing.T, o options.Options) string {
 	t.Helper()
-	object, err := o.optionsObject()
+	object, err := o.ConfigMap()
 	if err != nil {
 		t.Fatal(err)
 	}
-	return object.Data[optionsKey]
+	return object.Data[options.StoredKey]
 }

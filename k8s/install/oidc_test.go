@@ -3,33 +3,19 @@ package install
 import (
 	"fmt"
 	"slices"
-	"strings"
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
 
 	"causeway/k8s/install/internal/naming"
+	"causeway/k8s/install/internal/sample"
+	"causeway/k8s/install/options"
 )
-
-func TestJWTOptionsAreValidated(t *testing.T) {
-	for want, w := range map[string]WorkloadIdentity{
-		"require --workload-identity": {JWT: JWT{TTL: "1m"}},
-		`--jwt-ttl: "2h"`:             {Enabled: true, JWT: JWT{TTL: "2h"}},
-		"trailing slash":              {Enabled: true, JWT: JWT{Issuer: "https://oidc.example/"}},
-		"--oidc-port":                 {Enabled: true, JWT: JWT{Issuer: "https://oidc.example", Port: 7966}},
-	} {
-		o := testOptions()
-		o.WorkloadIdentity = w
-		if err := o.Check(); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("got %v, want %s", err, want)
-		}
-	}
-}
 
 func TestOIDCServiceLeadsToTheControllersPort(t *testing.T) {
 	for issuer, want := range map[string]bool{"": false, "https://oidc.example": true} {
-		o := testOptions()
-		o.WorkloadIdentity = WorkloadIdentity{Enabled: true, JWT: JWT{Issuer: issuer, Port: 8975}}
+		o := sample.Minimal()
+		o.WorkloadIdentity = options.WorkloadIdentity{Enabled: true, JWT: options.JWT{Issuer: issuer, Port: 8975}}
 		objects, err := Objects(o)
 		if err != nil {
 			t.Fatal(err)

@@ -13,6 +13,7 @@ import (
 
 	"causeway/k8s"
 	"causeway/k8s/install/internal/podnetwork"
+	"causeway/k8s/install/options"
 )
 
 // minimumKernel is the oldest upstream Linux with the BPF features that the agent
@@ -38,7 +39,7 @@ func supportedNodeAffinity() *corev1.Affinity {
 // CheckPlatform rejects a new installation on a platform where Causeway cannot
 // work. It returns warnings, as about nodes that get no agent. Windows nodes are
 // always left out, and virtual ones only with skipVirtual.
-func (c *Cluster) CheckPlatform(ctx context.Context, o Options, skipVirtual bool) (warnings []string, err error) {
+func (c *Cluster) CheckPlatform(ctx context.Context, o options.Options, skipVirtual bool) (warnings []string, err error) {
 	s, err := podnetwork.Take(ctx, c.api.Client)
 	if err != nil {
 		return nil, err
@@ -46,7 +47,7 @@ func (c *Cluster) CheckPlatform(ctx context.Context, o Options, skipVirtual bool
 	return checkPlatform(s, o, skipVirtual)
 }
 
-func checkPlatform(s podnetwork.Survey, o Options, skipVirtual bool) (warnings []string, err error) {
+func checkPlatform(s podnetwork.Survey, o options.Options, skipVirtual bool) (warnings []string, err error) {
 	switch {
 	case s.HasNodeLabel("node.openshift.io/os_id"):
 		return nil, errors.New("OpenShift is not supported: " +
@@ -54,7 +55,7 @@ func checkPlatform(s podnetwork.Survey, o Options, skipVirtual bool) (warnings [
 	case slices.ContainsFunc(s.Nodes, func(n corev1.Node) bool { return strings.HasPrefix(n.Name, "gk3-") }):
 		return nil, errors.New(
 			"GKE Autopilot is not supported: it does not allow the agent's privileged pods; use a GKE Standard cluster")
-	case o.Mode == ModeChained && s.CalicoBPF() != "":
+	case o.Mode == options.ModeChained && s.CalicoBPF() != "":
 		return nil, fmt.Errorf("the eBPF data plane of Calico (enabled by %s) is not supported: "+
 			"it translates Services before Causeway can, "+
 			"so global Services would never use other clusters; switch Calico to iptables or nftables", s.CalicoBPF())
@@ -65,7 +66,7 @@ func checkPlatform(s podnetwork.Survey, o Options, skipVirtual bool) (warnings [
 	var old []string
 	unsupported := map[string][]string{}
 	for _, n := range s.Nodes {
-		if selected, _ := o.Agent.admits(&n); !selected {
+		if selected, _ := o.Agent.Admits(&n); !selected {
 			continue
 		}
 		if reason := k8s.UnsupportedNode(&n); reason != "" {

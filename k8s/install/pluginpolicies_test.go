@@ -19,6 +19,8 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/internal/dev/testenv"
 	"causeway/k8s"
+	"causeway/k8s/install/internal/sample"
+	"causeway/k8s/install/options"
 	"causeway/k8s/watch"
 	policykinds "causeway/policy/manifest"
 )
@@ -30,8 +32,8 @@ func TestChainedCluster(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	o := testOptions()
-	o.Mode = ModeChained
+	o := sample.Minimal()
+	o.Mode = options.ModeChained
 	o.Agent.NodeSelector = map[string]string{"agent": "yes"}
 	if err := c.Install(t.Context(), o, Settings{Report: func(Step) {}}); err != nil {
 		t.Fatal(err)
@@ -42,7 +44,7 @@ func TestChainedCluster(t *testing.T) {
 }
 
 // testPluginPolicies runs an agent's watches under the installed RBAC rules.
-func testPluginPolicies(t *testing.T, cp *controlPlane, c *testClient, o Options) {
+func testPluginPolicies(t *testing.T, cp *controlPlane, c *testClient, o options.Options) {
 	must := func(err error) {
 		t.Helper()
 		if err != nil {

@@ -7,6 +7,7 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/options"
 )
 
 // This file has the pods that the CLI runs for a while, and that are no part of an installation.
@@ -20,23 +21,23 @@ type undoPlan struct {
 }
 
 // undoDaemonSet returns the DaemonSet that cleans the nodes.
-func undoDaemonSet(o Options, plan undoPlan) (*appsv1.DaemonSet, error) {
+func undoDaemonSet(o options.Options, plan undoPlan) (*appsv1.DaemonSet, error) {
 	return renderOne[*appsv1.DaemonSet](o, map[string]any{"Undo": plan}, "undo.yaml")
 }
 
 // cleanupJob returns the Job that deletes the controller's output.
-func cleanupJob(o Options) (kube.Entry, error) {
+func cleanupJob(o options.Options) (kube.Entry, error) {
 	job, err := renderOne[*unstructured.Unstructured](o, nil, "cleanup-job.yaml")
 	return kube.Entry{Unstructured: job}, err
 }
 
 // imageCheckPod returns a pod that prints the version of the options' image.
-func imageCheckPod(o Options) (*corev1.Pod, error) {
+func imageCheckPod(o options.Options) (*corev1.Pod, error) {
 	return renderOne[*corev1.Pod](o, nil, "image-check.yaml")
 }
 
 // testPodBeside returns a test pod for an agent's node, which has the image already.
-func testPodBeside(agent *corev1.Pod, o Options) (*corev1.Pod, error) {
+func testPodBeside(agent *corev1.Pod, o options.Options) (*corev1.Pod, error) {
 	// The controller's constraints may not fit that node.
 	o.Controller.Resources = corev1.ResourceRequirements{}
 	o.Controller.NodeSelector = nil

@@ -10,11 +10,12 @@ import (
 	"causeway/internal/dev/testenv"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/naming"
+	"causeway/k8s/install/options"
 )
 
 // testNoPods deletes the quota that admits the agents' pods, so that no pod can
 // explain the failure.
-func testNoPods(t *testing.T, c *testClient, o Options) {
+func testNoPods(t *testing.T, c *testClient, o options.Options) {
 	now := metav1.DeleteOptions{GracePeriodSeconds: new(int64)}
 	if err := c.CoreV1().ResourceQuotas(o.Namespace).Delete(t.Context(), "causeway-priorities",
 		metav1.DeleteOptions{}); err != nil {

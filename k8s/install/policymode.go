@@ -7,6 +7,7 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
 	"causeway/internal/cilium"
+	"causeway/k8s/install/options"
 	"causeway/k8s/watch"
 	"causeway/policy"
 )
@@ -16,7 +17,7 @@ func (a *ciliumAgents) policyMode() policy.Mode {
 }
 
 // policyModeOf returns the mode that agents use alongside a Cilium, which may be nil.
-func policyModeOf(o *Options, beside *ciliumAgents) policy.Mode {
+func policyModeOf(o *options.Options, beside *ciliumAgents) policy.Mode {
 	m := policy.Mode{Enforcement: o.Policy.Mode}
 	if beside != nil && o.Policy.Mode == "" {
 		m = beside.policyMode()
@@ -27,9 +28,9 @@ func policyModeOf(o *Options, beside *ciliumAgents) policy.Mode {
 }
 
 // describePolicyMode reports the mode, as a warning unless it is the default.
-func (det detector) describePolicyMode(ctx context.Context, o Options, f *Findings) (err error) {
+func (det detector) describePolicyMode(ctx context.Context, o options.Options, f *Findings) (err error) {
 	var beside *ciliumAgents
-	if o.Mode == ModeChained {
+	if o.Mode == options.ModeChained {
 		if beside, err = det.findCilium(ctx); err != nil {
 			return err
 		}

@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"causeway/k8s/install/internal/jsontree"
+	"causeway/k8s/install/internal/sample"
+	"causeway/k8s/install/options"
 	"causeway/k8s/settings"
 	"causeway/policy"
 )
@@ -27,7 +29,7 @@ func TestPolicyModeIsReported(t *testing.T) {
 		}},
 	} {
 		det := ciliumCluster(t, "cilium", "v1.20.2", c.config, c.more).detector
-		o := Options{Mode: ModeChained, Policy: settings.Policy{Mode: policy.Enforcement(c.option)}}
+		o := options.Options{Mode: options.ModeChained, Policy: settings.Policy{Mode: policy.Enforcement(c.option)}}
 		var f Findings
 		err := det.describePolicyMode(t.Context(), o, &f)
 		if err != nil || !strings.Contains(fmt.Sprint(f.Warnings), c.warning) || (c.warning == "" && f.Warnings != nil) {
@@ -44,14 +46,14 @@ func TestPolicyModeKeepsTheUIClosed(t *testing.T) {
 }
 
 func TestPolicyModeInTheChart(t *testing.T) {
-	objects, err := renderWith(t, testOptions(), "policy: {mode: always, audit: true}")
+	objects, err := renderWith(t, sample.Minimal(), "policy: {mode: always, audit: true}")
 	config := jsontree.Text(objects["ConfigMap "+DefaultNamespace+"/"+AgentName])
 	if err != nil || !strings.Contains(config, `policy:\n  mode: \"always\"\n  audit: true`) {
 		t.Errorf("the agents get %s, error: %v", config, err)
 	}
-	o := testOptions()
+	o := sample.Minimal()
 	o.Policy.Mode = "strict"
-	if _, err := renderWith(t, testOptions(), "policy: {mode: strict}"); err == nil || o.Check() == nil {
+	if _, err := renderWith(t, sample.Minimal(), "policy: {mode: strict}"); err == nil || o.Check() == nil {
 		t.Errorf("an unknown mode: Helm returns %v, and the CLI %v", err, o.Check())
 	}
 }

@@ -8,13 +8,14 @@ import (
 
 	"causeway/internal/ports"
 	"causeway/k8s/install/internal/podnetwork"
+	"causeway/k8s/install/options"
 )
 
 // freePort returns the first port from port on that neither a plugin nor the
 // installation uses.
-func freePort(o *Options, used []podnetwork.PortUse, port int) uint16 {
+func freePort(o *options.Options, used []podnetwork.PortUse, port int) uint16 {
 	for podnetwork.UserOf(used, port) != "" ||
-		slices.ContainsFunc(o.listeners(), func(l listener) bool { return l.port == port }) {
+		slices.ContainsFunc(o.Listeners(), func(l options.Listener) bool { return l.Port == port }) {
 		port++
 	}
 	return uint16(port)
@@ -22,8 +23,8 @@ func freePort(o *Options, used []podnetwork.PortUse, port int) uint16 {
 
 // checkPorts rejects a port that the cluster's CNI plugin uses. Only one of the
 // two could bind it, so a reboot could take the node's pod network down.
-func (pf preflight) checkPorts(ctx context.Context, o Options) error {
-	if o.Mode != ModeChained {
+func (pf preflight) checkPorts(ctx context.Context, o options.Options) error {
+	if o.Mode != options.ModeChained {
 		return nil
 	}
 	used, err := podnetwork.Ports(ctx, pf.api.Client)
@@ -32,8 +33,8 @@ func (pf preflight) checkPorts(ctx context.Context, o Options) error {
 	}
 	vxlan := int(cmp.Or(o.VXLANPort, ports.VXLAN))
 	for _, u := range used {
-		own := o.listeners()
-		i := slices.IndexFunc(own, func(l listener) bool { return l.udp && l.port == u.Port })
+		own := o.Listeners()
+		i := slices.IndexFunc(own, func(l options.Listener) bool { return l.UDP && l.Port == u.Port })
 		switch {
 		case u.Port == vxlan:
 			return fmt.Errorf("UDP port %d is used by %s, so Causeway cannot use it for VXLAN: "+
@@ -41,7 +42,7 @@ func (pf preflight) checkPorts(ctx context.Context, o Options) error {
 				vxlan, u.User, freePort(&o, used, ports.OtherVXLAN))
 		case i >= 0:
 			return fmt.Errorf("UDP port %d is used by %s, and Causeway's agents need it too: choose another with %s",
-				u.Port, u.User, own[i].flag)
+				u.Port, u.User, own[i].Flag)
 		}
 	}
 	return nil

@@ -12,6 +12,8 @@ import (
 	"k8s.io/client-go/rest"
 	"sigs.k8s.io/yaml"
 
+	"causeway/k8s/install/internal/sample"
+	"causeway/k8s/install/options"
 	"causeway/k8s/newnodes"
 )
 
@@ -90,8 +92,8 @@ func TestPreflightFindsPortConflicts(t *testing.T) {
 		"Antrea VXLAN":       {objects{"daemonsets": daemon("antrea-agent", ""), "cfg": config(`antrea-agent.conf: 'tunnelType: vxlan'`)}, 0, "Antrea"},
 		"Cilium WireGuard":   {objects{"daemonsets": daemon("cilium", ""), "cilium-config": config(`enable-wireguard: 'true'`)}, 0, "51871"},
 	} {
-		err := clusterOf(t, tc.objects).preflight.checkPorts(t.Context(), Options{
-			Mode: ModeChained, VXLANPort: tc.port,
+		err := clusterOf(t, tc.objects).preflight.checkPorts(t.Context(), options.Options{
+			Mode: options.ModeChained, VXLANPort: tc.port,
 		})
 		if (err == nil) != (tc.want == "") || (err != nil && !strings.Contains(err.Error(), tc.want)) {
 			t.Errorf("%s: got %v, want %q", name, err, tc.want)
@@ -108,18 +110,18 @@ func TestAdmissionPolicyFollowsTheVersion(t *testing.T) {
 	} {
 		warned := false
 		text, err := clusterOf(t, map[string]string{"version": "gitVersion: " + version}).Manifest(t.Context(),
-			testOptions(), func(Step) { warned = true })
+			sample.Minimal(), func(Step) { warned = true })
 		if got := strings.Contains(string(text), "ValidatingAdmissionPolicy"); err != nil || got != want ||
 			warned == want {
 			t.Errorf("%s: policy %v, warning %v, error %v", version, got, warned, err)
 		}
 		chartutil.DefaultCapabilities.KubeVersion.Version = version
-		if _, got := render(t, testOptions())["ValidatingAdmissionPolicy "+ReaderName]; got != want {
+		if _, got := render(t, sample.Minimal())["ValidatingAdmissionPolicy "+ReaderName]; got != want {
 			t.Errorf("%s: policy in the chart %v", version, got)
 		}
 
-		chained := testOptions()
-		chained.Mode = ModeChained
+		chained := sample.Minimal()
+		chained.Mode = options.ModeChained
 		objects := render(t, chained)
 		_, controller := objects["ClusterRoleBinding causeway-controller-taint"]
 		_, agents := objects["ClusterRoleBinding "+newnodes.AgentBinding]

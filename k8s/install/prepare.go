@@ -10,6 +10,7 @@ import (
 
 	"causeway/internal/helmvalues"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/options"
 )
 
 // Preparation configures [Cluster.Prepare].
@@ -117,7 +118,7 @@ func (c *apiClient) deleteGatewayClass(ctx context.Context, report func(Step)) e
 
 // generateAuthority only ever creates the Secret, so the first writer wins.
 func (c *Cluster) generateAuthority(ctx context.Context, p Preparation, report func(Step)) error {
-	o := Options{ClusterName: p.ClusterName, Namespace: p.Namespace}
+	o := options.Options{ClusterName: p.ClusterName, Namespace: p.Namespace}
 	err := c.ensureAuthority(ctx, o, false, report)
 	if apierrors.IsAlreadyExists(err) {
 		err = c.ensureAuthority(ctx, o, false, report)

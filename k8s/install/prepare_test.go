@@ -18,6 +18,7 @@ import (
 	"causeway/k8s/install/internal/jsontree"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/naming"
+	"causeway/k8s/install/internal/sample"
 )
 
 func TestChartIsDeterministic(t *testing.T) {
@@ -29,8 +30,8 @@ func TestChartIsDeterministic(t *testing.T) {
 			t.Errorf("%s has %s", name, found)
 		}
 	}
-	o := testOptions()
-	withWorkloads(&o)
+	o := sample.Minimal()
+	sample.WithWorkloads(&o)
 	withExport(&o)
 	withPorts(&o)
 	const more = "{dashboards: {enabled: true}, createNamespace: true}"
@@ -54,7 +55,7 @@ func TestChartIsDeterministic(t *testing.T) {
 
 func TestSetupJobIsNamedAfterItsSpec(t *testing.T) {
 	job := func(values string) (name, text string) {
-		objects, err := renderWith(t, testOptions(), values)
+		objects, err := renderWith(t, sample.Minimal(), values)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -81,7 +82,7 @@ func TestChartHasNoPreDeleteHook(t *testing.T) {
 		chartutil.DefaultCapabilities.APIVersions = v
 	}(chartutil.DefaultCapabilities.APIVersions)
 	chartutil.DefaultCapabilities.APIVersions = chartutil.VersionSet{"batch/v1/Job"}
-	o := testOptions()
+	o := sample.Minimal()
 	o.Gateway.Enabled = true
 	objects := render(t, o)
 	if job := jsontree.Text(objects["Job "+o.Namespace+"/causeway-uninstall"]); !strings.Contains(job, `"post-delete"`) {
@@ -105,7 +106,7 @@ func TestPrepare(t *testing.T) {
 		}
 	}
 	must(nil, err)
-	o := testOptions()
+	o := sample.Minimal()
 	must(kube.Create(ctx, c.api, namespaceObject(o.Namespace)))
 	// One CRD is another operator's, and kubectl has applied the rest.
 	const foreign = "serviceimports.multicluster.x-k8s.io"

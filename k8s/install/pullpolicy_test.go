@@ -8,6 +8,7 @@ import (
 
 	"causeway/k8s/install/internal/jsontree"
 	"causeway/k8s/install/internal/podstatus"
+	"causeway/k8s/install/internal/sample"
 )
 
 func TestNodesNeverPullTheDefaultImage(t *testing.T) {
@@ -18,7 +19,7 @@ func TestNodesNeverPullTheDefaultImage(t *testing.T) {
 		"docker.io/causeway/clustermesh:v1":            false,
 		"registry.example.com/causeway/clustermesh:v1": false,
 	} {
-		o := testOptions()
+		o := sample.Minimal()
 		o.Image = image
 		o.Gateway.Enabled = true
 		objects, err := Objects(o)

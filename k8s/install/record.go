@@ -10,6 +10,7 @@ import (
 
 	"causeway/identity"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/options"
 )
 
 // The setup Job stores a release's options in the ConfigMap OptionsName, as the
@@ -49,10 +50,10 @@ func setDefaultList[T any](field *[]T, value []T) {
 }
 
 // fill sets the options that the values leave out.
-func (d detected) fill(r *release) {
+func (d detected) fill(r *options.Release) {
 	setDefaultList(&r.PodCIDRs, d.Cluster.PodCIDRs)
 	setDefaultList(&r.ServiceCIDRs, d.Cluster.ServiceCIDRs)
-	setDefault(&r.VXLANPort, d.Node.VXLANPort)
+	options.SetDefault(&r.VXLANPort, d.Node.VXLANPort)
 	setDefaultList(&r.Ports.WireGuard, d.Encryption.Ports)
 	if !r.KeepRouting {
 		r.RouteByAddress = d.Cluster.RouteByAddress
@@ -62,7 +63,7 @@ func (d detected) fill(r *release) {
 // adopt takes from o the settings that the values leave out, and that are not
 // known yet. It takes ports only if asked to: they have defaults, to which
 // removing a value must return.
-func (d *detected) adopt(given release, o Options, ports bool) {
+func (d *detected) adopt(given options.Release, o options.Options, ports bool) {
 	d.LastID = cmp.Or(o.ClusterID, d.LastID)
 	if len(given.PodCIDRs) == 0 {
 		setDefaultList(&d.Cluster.PodCIDRs, o.PodCIDRs)
@@ -71,11 +72,11 @@ func (d *detected) adopt(given release, o Options, ports bool) {
 		setDefaultList(&d.Cluster.ServiceCIDRs, o.ServiceCIDRs)
 	}
 	d.Cluster.Name = o.ClusterName
-	d.Cluster.Chained = o.Mode == ModeChained
+	d.Cluster.Chained = o.Mode == options.ModeChained
 	d.Cluster.RouteByAddress = o.RouteByAddress
 	d.Cluster.ExclusivePodCIDRs = o.ExclusivePodCIDRs && !given.ExclusivePodCIDRs
 	if ports && given.VXLANPort == 0 {
-		setDefault(&d.Node.VXLANPort, o.VXLANPort)
+		options.SetDefault(&d.Node.VXLANPort, o.VXLANPort)
 	}
 	if ports && len(given.Ports.WireGuard) == 0 {
 		setDefaultList(&d.Encryption.Ports, o.Ports.WireGuard)
@@ -83,8 +84,8 @@ func (d *detected) adopt(given release, o Options, ports bool) {
 }
 
 // record stores a release's options and detected settings.
-func (c *Cluster) record(ctx context.Context, o Options, d detected, report func(Step)) error {
-	object, err := o.optionsObject()
+func (c *Cluster) record(ctx context.Context, o options.Options, d detected, report func(Step)) error {
+	object, err := o.ConfigMap()
 	if err != nil {
 		return err
 	}

@@ -18,6 +18,7 @@ import (
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/naming"
 	"causeway/k8s/install/internal/podnetwork"
+	"causeway/k8s/install/options"
 )
 
 // This file finds out how a Helm release is installed. Its stored options are
@@ -36,7 +37,7 @@ func findObject[T any, P kube.Typed[T]](ctx context.Context, c *apiClient, names
 
 // released returns the installed options, or nil for a new installation, and the
 // settings that were detected earlier.
-func (c *apiClient) released(ctx context.Context, namespace string) (has *Options, d detected, err error) {
+func (c *apiClient) released(ctx context.Context, namespace string) (has *options.Options, d detected, err error) {
 	stored, err := findObject[corev1.ConfigMap](ctx, c, namespace, OptionsName)
 	if stored == nil {
 		return nil, d, err
@@ -69,15 +70,15 @@ func (c *apiClient) released(ctx context.Context, namespace string) (has *Option
 // data, or if Helm created nothing after the Job had stored them.
 func (c *apiClient) storedOptions(
 	ctx context.Context, stored *corev1.ConfigMap, running bool,
-) (has *Options, d detected, err error) {
+) (has *options.Options, d detected, err error) {
 	if !running {
 		if store, err := c.keeper(stored.Namespace).Survey(ctx); err != nil || !store.Used() {
 			return nil, d, err
 		}
 	}
 	// Unknown fields are ignored, so that a rollback can read a later release's.
-	if has, err = parseStored(stored, yaml.Unmarshal); err != nil {
-		return nil, d, fmt.Errorf("ConfigMap %s/%s: %s: %w", stored.Namespace, stored.Name, optionsKey, err)
+	if has, err = options.ParseStored(stored, yaml.Unmarshal); err != nil {
+		return nil, d, fmt.Errorf("ConfigMap %s/%s: %s: %w", stored.Namespace, stored.Name, options.StoredKey, err)
 	}
 	if err := yaml.Unmarshal([]byte(stored.Data[detectedKey]), &d); err != nil {
 		return nil, d, fmt.Errorf("ConfigMap %s/%s: %s: %w", stored.Namespace, stored.Name, detectedKey, err)
@@ -117,7 +118,7 @@ func templateOf(revision appsv1.ControllerRevision) (corev1.PodTemplateSpec, err
 
 // readStore sets the options that etcd's StatefulSet and volumes reveal, except those
 // that only affect the pods.
-func (c *apiClient) readStore(ctx context.Context, has *Options, store *appsv1.StatefulSet) error {
+func (c *apiClient) readStore(ctx context.Context, has *options.Options, store *appsv1.StatefulSet) error {
 	has.Etcd.Token = podnetwork.PodSetting(&store.Spec.Template.Spec, "--initial-cluster-token")
 	for _, claim := range store.Spec.VolumeClaimTemplates {
 		has.Etcd.StorageClass = ""
@@ -143,7 +144,7 @@ func sameSize(a, b string) bool {
 }
 
 // readStorePods sets the options that etcd's pod template reveals.
-func readStorePods(o *Options, template *corev1.PodTemplateSpec) {
+func readStorePods(o *options.Options, template *corev1.PodTemplateSpec) {
 	pod := &template.Spec
 	etcd := pod.Containers[0]
 	o.Etcd.Token = podnetwork.PodSetting(pod, "--initial-cluster-token")
@@ -165,10 +166,10 @@ func readStorePods(o *Options, template *corev1.PodTemplateSpec) {
 	o.Etcd.PodLabels = template.Labels
 	o.Etcd.PodAnnotations = maps.Clone(template.Annotations)
 	delete(o.Etcd.PodAnnotations, restartedAt)
-	o.APIServer = APIServer{}
+	o.APIServer = options.APIServer{}
 	o.ImagePullSecrets = nil
 	if host := podnetwork.PodSetting(pod, "KUBERNETES_SERVICE_HOST"); host != "" {
-		o.APIServer = APIServer{Host: host, Port: podnetwork.PodSetting(pod, "KUBERNETES_SERVICE_PORT")}
+		o.APIServer = options.APIServer{Host: host, Port: podnetwork.PodSetting(pod, "KUBERNETES_SERVICE_PORT")}
 	}
 	for _, secret := range pod.ImagePullSecrets {
 		o.ImagePullSecrets = append(o.ImagePullSecrets, secret.Name)

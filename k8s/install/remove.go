@@ -17,6 +17,7 @@ import (
 	"causeway/k8s/etcdkeeper"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/naming"
+	"causeway/k8s/install/options"
 )
 
 // Uninstall deletes an installation in reverse order, waits for each object and
@@ -32,8 +33,8 @@ func (c *Cluster) Uninstall(ctx context.Context, namespace string, purge bool, r
 
 // Remove is Uninstall with the installation's options, in which the caller may
 // have replaced an image that does not run.
-func (c *Cluster) Remove(ctx context.Context, o *Options, purge bool, report func(Step)) error {
-	if err := c.api.checkDriverChange(ctx, o.WorkloadIdentity.csiDriver(), ""); err != nil {
+func (c *Cluster) Remove(ctx context.Context, o *options.Options, purge bool, report func(Step)) error {
+	if err := c.api.checkDriverChange(ctx, o.WorkloadIdentity.DriverName(), ""); err != nil {
 		return err
 	}
 	all, err := objectEntries(*o)
@@ -72,7 +73,7 @@ func (c *Cluster) Remove(ctx context.Context, o *Options, purge bool, report fun
 // the next run can repeat them all, because the options are deleted last.
 type removal struct {
 	c      *Cluster
-	o      *Options
+	o      *options.Options
 	purge  bool
 	report func(Step)
 	sweep  sweeper
@@ -99,7 +100,7 @@ func (r *removal) prepare(ctx context.Context) error {
 	if r.restore, err = r.c.needsNodeRestore(ctx, &r.nodes.o); err != nil {
 		return err
 	}
-	if r.o.hasRoutes() {
+	if r.o.HasRoutes() {
 		if err := r.c.uninstallController(ctx, r.nodes.o, r.report); err != nil {
 			return err
 		}
@@ -220,7 +221,7 @@ func (r *removal) removeNamespace(ctx context.Context) error {
 	}
 	switch {
 	case err != nil || namespace.DeletionTimestamp != nil:
-	case r.o.Mode == ModeCNI && !r.nodes.complete:
+	case r.o.Mode == options.ModeCNI && !r.nodes.complete:
 		r.report(Step{
 			Object: "annotation " + annotationPurged + " of Namespace " + metav1.NamespaceSystem, Did: Left,
 			Text: "it tells a later install that the running pods have Causeway's network",
@@ -237,7 +238,7 @@ func (r *removal) removeNamespace(ctx context.Context) error {
 
 // retainedObjects returns the objects that outlive an installation, other than
 // the options and the namespace.
-func (c *Cluster) retainedObjects(ctx context.Context, o *Options) (out []kube.Entry, err error) {
+func (c *Cluster) retainedObjects(ctx context.Context, o *options.Options) (out []kube.Entry, err error) {
 	store, err := c.api.keeper(o.Namespace).Survey(ctx)
 	if err != nil {
 		return nil, err

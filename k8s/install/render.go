@@ -18,6 +18,7 @@ import (
 	"causeway/deploy/helm"
 	"causeway/internal/version"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/options"
 )
 
 // This file renders the chart's templates as Helm does. Helm's own engine would link
@@ -90,7 +91,7 @@ func (chartFiles) Get(name string) (string, error) {
 
 // renderFiles returns the objects of some templates, in order. extra adds to Helm's
 // built-in objects.
-func renderFiles(o Options, extra map[string]any, files ...string) (objects []runtime.Object, err error) {
+func renderFiles(o options.Options, extra map[string]any, files ...string) (objects []runtime.Object, err error) {
 	all, err := templates()
 	if err != nil {
 		return nil, err
@@ -121,7 +122,7 @@ func renderFiles(o Options, extra map[string]any, files ...string) (objects []ru
 }
 
 // builtInObjects returns the templates' context.
-func builtInObjects(o Options) (map[string]any, error) {
+func builtInObjects(o options.Options) (map[string]any, error) {
 	values, err := valuesWithDefaults(o)
 	if err != nil {
 		return nil, err
@@ -135,12 +136,12 @@ func builtInObjects(o Options) (map[string]any, error) {
 		// The CLI detects the platform itself, and then drops what an old cluster lacks.
 		"Capabilities": map[string]any{"KubeVersion": map[string]any{"Version": ""}},
 
-		"RollbackMasqueradesPeers": o.masqueradesPeers(),
+		"RollbackMasqueradesPeers": o.MasqueradesPeers(),
 	}, nil
 }
 
 // valuesWithDefaults returns the options as Helm passes values to templates.
-func valuesWithDefaults(o Options) (map[string]any, error) {
+func valuesWithDefaults(o options.Options) (map[string]any, error) {
 	defaults, err := helm.Files.ReadFile("causeway/values.yaml")
 	if err != nil {
 		return nil, err

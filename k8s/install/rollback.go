@@ -14,6 +14,7 @@ import (
 	"causeway/internal/kinds"
 	"causeway/internal/version"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/options"
 	"causeway/k8s/newnodes"
 	"causeway/k8s/rollback"
 )
@@ -30,7 +31,7 @@ var rejectedOptions = rollback.Loss{
 
 // CheckRollback returns the options to roll back with, even for a Helm release, and
 // what the cluster's objects use that the previous version lacks. It changes nothing.
-func (c *Cluster) CheckRollback(ctx context.Context, namespace string) (*Options, rollback.Losses, error) {
+func (c *Cluster) CheckRollback(ctx context.Context, namespace string) (*options.Options, rollback.Losses, error) {
 	o, err := c.Installed(ctx, namespace)
 	if errors.Is(err, ErrHelmRelease) {
 		o, _, err = c.api.released(ctx, namespace)
@@ -41,10 +42,10 @@ func (c *Cluster) CheckRollback(ctx context.Context, namespace string) (*Options
 		return nil, nil, fmt.Errorf("%w in the namespace %s of %s", ErrNotInstalled, namespace, c.api.Host)
 	}
 
-	o.rollsBack = true
+	o.RollsBack = true
 	lost := rollbackLosses(o)
 	checker := rollback.Checker{
-		Losses: &lost, Chained: o.Mode == ModeChained, Gateway: o.Gateway.Enabled,
+		Losses: &lost, Chained: o.Mode == options.ModeChained, Gateway: o.Gateway.Enabled,
 		List: func(k kinds.Kind, each func(rollback.Object)) error { return c.api.scan(ctx, k, each) },
 	}
 	if checker.Chained {
@@ -61,7 +62,7 @@ func (c *Cluster) CheckRollback(ctx context.Context, namespace string) (*Options
 
 // rollbackLosses lists the options that must be reset before a rollback. Helm resets
 // them itself; see [rollback.Losses.CheckValues].
-func rollbackLosses(o *Options) (lost rollback.Losses) {
+func rollbackLosses(o *options.Options) (lost rollback.Losses) {
 	if o.Release != "" {
 		return nil
 	}
@@ -75,7 +76,7 @@ func rollbackLosses(o *Options) (lost rollback.Losses) {
 
 // CheckRollbackCluster runs the preflight checks for the options of CheckRollback with
 // another image. For a Helm release, it only checks that etcd keeps its quorum.
-func (c *Cluster) CheckRollbackCluster(ctx context.Context, o Options) error {
+func (c *Cluster) CheckRollbackCluster(ctx context.Context, o options.Options) error {
 	if o.Release != "" {
 		return c.preflight.checkStoreChange(ctx, o, o)
 	}
@@ -110,7 +111,7 @@ func (c *apiClient) scan(ctx context.Context, k kinds.Kind, each func(rollback.O
 // FinishRollback waits for the pods of the previous version, which Install or Helm has
 // applied, and removes the CRDs that they do not use. Otherwise
 // the API server would accept access controls that nothing enforces.
-func (c *Cluster) FinishRollback(ctx context.Context, o Options, report func(Step)) error {
+func (c *Cluster) FinishRollback(ctx context.Context, o options.Options, report func(Step)) error {
 	workloads, err := workloadObjects(o)
 	if err == nil {
 		workloads, err = c.api.existing(ctx, workloads) // With Helm, the former values decide.
@@ -137,8 +138,8 @@ func (c *Cluster) FinishRollback(ctx context.Context, o Options, report func(Ste
 }
 
 // openNewNodes removes the controller's taints, which the previous controller does not know.
-func (c *Cluster) openNewNodes(ctx context.Context, o Options, report func(Step)) error {
-	if o.Mode != ModeChained || errors.Is(ctx.Err(), context.Canceled) {
+func (c *Cluster) openNewNodes(ctx context.Context, o options.Options, report func(Step)) error {
+	if o.Mode != options.ModeChained || errors.Is(ctx.Err(), context.Canceled) {
 		return nil
 	}
 

@@ -8,6 +8,7 @@ import (
 	"causeway/internal/installopt"
 	"causeway/internal/version"
 	"causeway/k8s/install/internal/jsontree"
+	"causeway/k8s/install/options"
 	"causeway/k8s/settings"
 )
 
@@ -24,7 +25,7 @@ func markNew(t *testing.T, flag string) {
 func TestNewOptionPreventsARollbackOnlyIfSet(t *testing.T) {
 	markNew(t, "max-connections")
 	for _, limit := range []int{0, 500_000} {
-		o := Options{Limits: Limits{Backends: 1000, Connections: limit}}
+		o := options.Options{Limits: options.Limits{Backends: 1000, Connections: limit}}
 		for _, text := range []string{configOf(t, o), jsontree.Text(o)} {
 			if strings.Contains(text, "connections") != (limit > 0) {
 				t.Errorf("with the limit %d: %s", limit, text)
@@ -42,7 +43,7 @@ func TestNewOptionPreventsARollbackOnlyIfSet(t *testing.T) {
 }
 
 func TestReleasedOptionsAllowARollback(t *testing.T) {
-	o := Options{Routing: "hybrid", LoadBalancer: settings.LoadBalancer{Algorithm: "maglev", IgnoreExternalIPs: true}}
+	o := options.Options{Routing: "hybrid", LoadBalancer: settings.LoadBalancer{Algorithm: "maglev", IgnoreExternalIPs: true}}
 	o.SetDefaults()
 	if lost := rollbackLosses(&o); len(lost) > 0 {
 		t.Errorf("a rollback loses %+v", lost)

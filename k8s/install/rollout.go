@@ -11,11 +11,12 @@ import (
 
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/naming"
+	"causeway/k8s/install/options"
 )
 
 // checkStoreRollout is checkStoreChange for a StatefulSet whose pods may not run
 // the installed options, because a rollout is under way or has failed.
-func (pf preflight) checkStoreRollout(ctx context.Context, has, o Options) error {
+func (pf preflight) checkStoreRollout(ctx context.Context, has, o options.Options) error {
 	store, err := findObject[appsv1.StatefulSet](ctx, pf.api, o.Namespace, StoreName)
 	if err != nil {
 		return err

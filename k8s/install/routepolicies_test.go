@@ -19,6 +19,7 @@ import (
 	"causeway/internal/dev/testenv"
 	"causeway/internal/kinds"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/internal/sample"
 	"causeway/k8s/objects"
 	"causeway/lb/gateway"
 	"causeway/lb/gateway/routepolicy"
@@ -39,7 +40,7 @@ func TestRoutePolicyResource(t *testing.T) {
 	}
 	c, err := Open(cp.admin)
 	must(err)
-	o := testOptions()
+	o := sample.Minimal()
 	quiet := func(Step) {}
 	access, err := kube.Entries(slices.Concat([]runtime.Object{ownedCRD(kinds.Named(routepolicy.Kind)).Unstructured}, controllerAccess(o)))
 	must(err)

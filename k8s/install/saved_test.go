@@ -12,6 +12,7 @@ import (
 	"causeway/internal/version"
 	"causeway/k8s/install/internal/jsontree"
 	"causeway/k8s/install/internal/naming"
+	"causeway/k8s/install/options"
 )
 
 // savedData has a directory for each release, with the objects that it really rendered.
@@ -78,15 +79,15 @@ func TestOptionsOfEveryReleaseOpenWhole(t *testing.T) {
 		if err := o.Check(); err != nil {
 			t.Error(err)
 		}
-		stored, err := o.optionsObject()
+		stored, err := o.ConfigMap()
 		if err != nil {
 			t.Fatal(err)
 		}
 
-		before := decoded[map[string]any](t, all[OptionsName].Data[optionsKey])
+		before := decoded[map[string]any](t, all[OptionsName].Data[options.StoredKey])
 		masquerades := before["masqueradePeers"] == true
 		delete(before, "masqueradePeers")
-		after := decoded[map[string]any](t, stored.Data[optionsKey])
+		after := decoded[map[string]any](t, stored.Data[options.StoredKey])
 		wantKept(t, "options", before, after)
 		wantKept(t, "new options", after, before)
 
@@ -97,12 +98,12 @@ func TestOptionsOfEveryReleaseOpenWhole(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		o.rollsBack = true
-		restored, err := o.optionsObject()
+		o.RollsBack = true
+		restored, err := o.ConfigMap()
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := decoded[map[string]any](t, restored.Data[optionsKey])["masqueradePeers"] == true; got != masquerades {
+		if got := decoded[map[string]any](t, restored.Data[options.StoredKey])["masqueradePeers"] == true; got != masquerades {
 			t.Errorf("after a rollback, masqueradePeers is %t", got)
 		}
 		if got, want := configOf(t, *o), all[AgentName].Data["agent.yaml"]; version.IsPrevious(release) && got != want {
@@ -114,7 +115,7 @@ func TestOptionsOfEveryReleaseOpenWhole(t *testing.T) {
 // "helm upgrade --reuse-values" keeps a release's values, including its chart's defaults.
 func TestValuesOfEveryReleaseOpenWhole(t *testing.T) {
 	eachSavedConfigMap(t, setupName, func(t *testing.T, release string, all map[string]corev1.ConfigMap) {
-		r, err := parseRelease("causeway", DefaultNamespace, all[setupName].Data[valuesKey])
+		r, err := options.ParseRelease("causeway", DefaultNamespace, all[setupName].Data[valuesKey])
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -12,10 +12,11 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/options"
 )
 
 // detectServiceCIDRs sets the Service CIDRs if they are unset and can be found.
-func (det detector) detectServiceCIDRs(ctx context.Context, o *Options) error {
+func (det detector) detectServiceCIDRs(ctx context.Context, o *options.Options) error {
 	if len(o.ServiceCIDRs) > 0 {
 		return nil
 	}
@@ -34,7 +35,7 @@ func (det detector) detectServiceCIDRs(ctx context.Context, o *Options) error {
 	case !kube.Unreadable(err): // an API server before 1.33 has none
 		return fmt.Errorf("the API server %s: ServiceCIDR kubernetes: %w", det.api.Host, err)
 	}
-	var kubeadm Options
+	var kubeadm options.Options
 	if err := det.readKubeadmConfig(ctx, &kubeadm); err != nil {
 		return err
 	}

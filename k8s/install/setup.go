@@ -12,6 +12,7 @@ import (
 	"causeway/internal/helmvalues"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/naming"
+	"causeway/k8s/install/options"
 )
 
 // ErrRejected means that [Cluster.Prepare] has changed nothing, because the
@@ -26,15 +27,15 @@ const (
 
 // A setup is a change to a release that the checks have accepted.
 type setup struct {
-	has      *Options
-	wanted   Options
+	has      *options.Options
+	wanted   options.Options
 	detected detected
 }
 
 // checkRelease converts a release's values, and checks them as the CLI checks its
 // flags. It changes nothing.
 func (c *Cluster) checkRelease(ctx context.Context, p Preparation, report func(Step)) (*setup, error) {
-	given, err := parseRelease(p.Release, p.Namespace, p.Values)
+	given, err := options.ParseRelease(p.Release, p.Namespace, p.Values)
 	if err != nil {
 		return nil, err
 	}
@@ -49,7 +50,7 @@ func (c *Cluster) checkRelease(ctx context.Context, p Preparation, report func(S
 	if has != nil {
 		d.adopt(given, *has, has.Release == "") // The CLI may have chosen its ports.
 		d.fill(&r)
-		setDefault(&has.ClusterID, d.LastID)
+		options.SetDefault(&has.ClusterID, d.LastID)
 		if sameSize(has.Etcd.StorageSize, r.Etcd.StorageSize) { // The API server rewrites 1024Mi as 1Gi.
 			has.Etcd.StorageSize = r.Etcd.StorageSize
 		}

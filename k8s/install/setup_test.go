@@ -20,6 +20,8 @@ import (
 	"causeway/k8s/etcdkeeper/plan"
 	"causeway/k8s/install/internal/jsontree"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/internal/sample"
+	"causeway/k8s/install/options"
 )
 
 // releaseTest plays Helm and the setup Job against a control plane without nodes.
@@ -53,7 +55,7 @@ func (r *releaseTest) must(_ any, err error) {
 }
 
 // apply applies either the hooks or the other objects, and returns the Job's values.
-func (r *releaseTest) apply(o Options, values string, hooks bool) string {
+func (r *releaseTest) apply(o options.Options, values string, hooks bool) string {
 	r.Helper()
 	objects, err := renderWith(r.T, o, values)
 	r.must(nil, err)
@@ -70,7 +72,7 @@ func (r *releaseTest) apply(o Options, values string, hooks bool) string {
 }
 
 // setup runs the setup Job, which retries until its permissions are in effect.
-func (r *releaseTest) setup(o Options, values string) (steps stepLog, err error) {
+func (r *releaseTest) setup(o options.Options, values string) (steps stepLog, err error) {
 	r.Helper()
 	p := Preparation{
 		Namespace: o.Namespace, ClusterName: o.ClusterName, Authority: true, Release: "causeway",
@@ -86,7 +88,7 @@ func (r *releaseTest) setup(o Options, values string) (steps stepLog, err error)
 	return steps, err
 }
 
-func (r *releaseTest) upgrade(o Options, values string) {
+func (r *releaseTest) upgrade(o options.Options, values string) {
 	r.Helper()
 	r.must(r.setup(o, values))
 	r.apply(o, values, false)
@@ -94,7 +96,7 @@ func (r *releaseTest) upgrade(o Options, values string) {
 
 var anyFlag = regexp.MustCompile(` --[a-z-]+`)
 
-func (r *releaseTest) rejects(o Options, values, want string) {
+func (r *releaseTest) rejects(o options.Options, values, want string) {
 	r.Helper()
 	steps, err := r.setup(o, values)
 	if err == nil || !strings.Contains(err.Error(), want) {
@@ -171,8 +173,8 @@ func TestSetupDetectsAndRejects(t *testing.T) {
 	testenv.Release(t, testenv.Install)
 	r := newReleaseTest(t)
 	r.addCalico()
-	o := testOptions()
-	o.Mode = ModeChained
+	o := sample.Minimal()
+	o.Mode = options.ModeChained
 	o.Encryption = ""
 	o.PodCIDRs = nil
 	o.ServiceCIDRs = nil
@@ -230,7 +232,7 @@ func TestSetupDetectsAndRejects(t *testing.T) {
 func TestSetupRecognizesPodsOfALostInstallation(t *testing.T) {
 	testenv.Release(t, testenv.Install)
 	r := newReleaseTest(t)
-	r.upgrade(testOptions(), "")
+	r.upgrade(sample.Minimal(), "")
 
 	crd, err := r.admin.api.Resource(peeringCRD()).Get(t.Context(), peeringCRD().GetName(), metav1.GetOptions{})
 	r.must(nil, err)
@@ -253,8 +255,8 @@ func TestSetupDetectsAPortThatValuesNoLongerSet(t *testing.T) {
 	testenv.Release(t, testenv.Install)
 	r := newReleaseTest(t)
 	r.addCalico()
-	o := testOptions()
-	o.Mode = ModeChained
+	o := sample.Minimal()
+	o.Mode = options.ModeChained
 	o.Encryption = ""
 	o.PodCIDRs = nil
 	o.ServiceCIDRs = nil

@@ -11,6 +11,7 @@ import (
 
 	"causeway/internal/kinds"
 	"causeway/internal/ports"
+	"causeway/k8s/install/options"
 	"causeway/k8s/internal/crdwatch"
 	"causeway/k8s/rollback"
 	"causeway/observe/api"
@@ -19,8 +20,8 @@ import (
 )
 
 // chainedClosures describes what 0.6.0 left to the primary CNI plugin, or to the network.
-func (c *Cluster) chainedClosures(ctx context.Context, o Options, peers []api.Peer) (lines []string, err error) {
-	if o.Mode != ModeChained {
+func (c *Cluster) chainedClosures(ctx context.Context, o options.Options, peers []api.Peer) (lines []string, err error) {
+	if o.Mode != options.ModeChained {
 		return nil, nil
 	}
 
@@ -74,13 +75,13 @@ func identifiesClients(p *policy.Policy) bool {
 }
 
 // pluginPolicyClosures names the primary CNI plugin's policies whose pods are isolated toward peers.
-func (c *Cluster) pluginPolicyClosures(ctx context.Context, o Options) (closures []string, err error) {
+func (c *Cluster) pluginPolicyClosures(ctx context.Context, o options.Options) (closures []string, err error) {
 	if !policyModeOf(&o, nil).Enforces() {
 		return nil, nil
 	}
 
 	for _, t := range policykinds.PluginTypes {
-		if o.Mode != ModeChained && !t.Translated() {
+		if o.Mode != options.ModeChained && !t.Translated() {
 			continue
 		}
 		if t.Aggregated {

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"causeway/identity"
+	"causeway/k8s/install/options"
 	"causeway/observe/api"
 )
 
@@ -23,12 +24,12 @@ func TestUpgradeNamesPoliciesThatLeaveThePlugin(t *testing.T) {
 				metadata: {name: lock}, spec: {tier: ` + c.tier + `, priority: 1, subject: {namespaces: {}},
 				ingress: [{action: ` + c.action + `, from: [{namespaces: {}}]}]}}]`,
 		})
-		lines, err := cluster.chainedClosures(t.Context(), Options{Mode: ModeChained}, nil)
+		lines, err := cluster.chainedClosures(t.Context(), options.Options{Mode: options.ModeChained}, nil)
 		enforced := min(len(lines), 1)
 		wantOneLine(t, c.tier+" "+c.action+" "+c.daemons, lines[:enforced], err, c.want)
 		wantOneLine(t, c.tier+" "+c.action+" "+c.daemons, lines[enforced:], err, c.tunnel)
 
-		lines, err = cluster.chainedClosures(t.Context(), Options{}, nil)
+		lines, err = cluster.chainedClosures(t.Context(), options.Options{}, nil)
 		wantOneLine(t, "without a primary plugin", lines, err, "")
 	}
 }
@@ -44,7 +45,7 @@ func TestUpgradeNamesScopedPeersWithRealIPs(t *testing.T) {
 	edge.Name = "edge"
 	edge.Path = identity.PathTransit
 
-	lines, err := clusterOf(t, nil).chainedClosures(t.Context(), Options{Mode: ModeChained}, []api.Peer{unscoped, west, edge})
+	lines, err := clusterOf(t, nil).chainedClosures(t.Context(), options.Options{Mode: options.ModeChained}, []api.Peer{unscoped, west, edge})
 	wantOneLine(t, "three peers", lines, err, "does, west will no longer")
 }
 
@@ -55,7 +56,7 @@ func TestUpgradeNamesTheTunnelThatDenyRulesNeed(t *testing.T) {
 		"egressDeny: [{toCIDR: [192.0.2.0/24]}]":                  "",
 		"ingress: [{fromEntities: [world]}]":                      "",
 	} {
-		lines, err := clusterWithDenial(t, rules).chainedClosures(t.Context(), Options{Mode: ModeChained, VXLANPort: 4790}, nil)
+		lines, err := clusterWithDenial(t, rules).chainedClosures(t.Context(), options.Options{Mode: options.ModeChained, VXLANPort: 4790}, nil)
 		wantOneLine(t, rules, lines, err, want)
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"causeway/internal/kinds"
 	"causeway/internal/version"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/options"
 	"causeway/k8s/internal/peerings"
 	"causeway/k8s/rollback"
 	"causeway/observe/api"
@@ -46,7 +47,7 @@ func (c *Cluster) RunsPrevious(ctx context.Context, namespace string, status *ap
 }
 
 // CheckProbes rejects an upgrade from the previous version that would restart pods.
-func (c *Cluster) CheckProbes(ctx context.Context, o Options) error {
+func (c *Cluster) CheckProbes(ctx context.Context, o options.Options) error {
 	lines, err := c.deniedProbes(ctx, o)
 	if err != nil || len(lines) == 0 {
 		return err
@@ -57,7 +58,7 @@ func (c *Cluster) CheckProbes(ctx context.Context, o Options) error {
 
 // Closures describes what an upgrade from the previous version will close, each with the step
 // that keeps it open. The lines are valid even with an error, which names what was not examined.
-func (c *Cluster) Closures(ctx context.Context, o Options, mesh MeshState) ([]string, error) {
+func (c *Cluster) Closures(ctx context.Context, o options.Options, mesh MeshState) ([]string, error) {
 	policies, policiesErr := c.policyClosures(ctx)
 	gateways, gatewaysErr := c.api.gatewayPolicyClosures(ctx, o)
 	ports, portsErr := c.portClosures(ctx, o)
@@ -91,9 +92,9 @@ func (c *apiClient) importClosures(ctx context.Context) (lines []string, err err
 	return lines, err
 }
 
-func clientIPClosures(o Options, peers []api.Peer) []string {
+func clientIPClosures(o options.Options, peers []api.Peer) []string {
 	direct := peerNames(peers, func(p api.Peer) bool { return !p.Path.Indirect() })
-	if direct == "" || !o.previous.showedPodIPs {
+	if direct == "" || !o.Previous.ShowedPodIPs {
 		return nil
 	}
 	return []string{"at node ports and host ports, servers will see the pods of " + direct + " with their nodes' IPs; " +

@@ -14,6 +14,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"causeway/internal/kinds"
+	"causeway/k8s/install/options"
 	"causeway/k8s/rollback"
 	"causeway/k8s/servicerow"
 	"causeway/lb"
@@ -30,14 +31,14 @@ var ignoredControls = rollback.Loss{
 }
 
 // controlsIgnoredBy06 returns the ports that only this version restricts.
-func (c *apiClient) controlsIgnoredBy06(ctx context.Context, o Options) ([]gateway.Restriction, error) {
+func (c *apiClient) controlsIgnoredBy06(ctx context.Context, o options.Options) ([]gateway.Restriction, error) {
 	if o.Gateway.Enabled {
 		return nil, nil
 	}
 	return c.restrictions(ctx, o, serviceControls)
 }
 
-func (c *apiClient) controlClosures(ctx context.Context, o Options) (lines []string, err error) {
+func (c *apiClient) controlClosures(ctx context.Context, o options.Options) (lines []string, err error) {
 	kinds := serviceControls
 	if o.Gateway.Enabled {
 		kinds = slices.Concat(kinds, meshRoutes)
@@ -104,7 +105,7 @@ func (c *apiClient) annotationClosures(ctx context.Context) (lines []string, err
 }
 
 // ingressClosures names the Ingresses that will serve fewer requests.
-func (c *apiClient) ingressClosures(ctx context.Context, o Options) (lines []string, err error) {
+func (c *apiClient) ingressClosures(ctx context.Context, o options.Options) (lines []string, err error) {
 	if !o.Gateway.Enabled {
 		return nil, nil
 	}
@@ -116,7 +117,7 @@ func (c *apiClient) ingressClosures(ctx context.Context, o Options) (lines []str
 	})
 
 	checker := rollback.Checker{
-		Chained: o.Mode == ModeChained,
+		Chained: o.Mode == options.ModeChained,
 		List:    func(k kinds.Kind, each func(rollback.Object)) error { return c.scan(ctx, k, each) },
 	}
 	err = checker.EachServed(kinds.Named(routing.KindIngress), func(object rollback.Object) {
@@ -155,7 +156,7 @@ func unreadClosure(i *networkingv1.Ingress, services map[lb.Name]map[string]stri
 	return nil
 }
 
-func (c *apiClient) addControlLosses(ctx context.Context, o Options, lost *rollback.Losses) error {
+func (c *apiClient) addControlLosses(ctx context.Context, o options.Options, lost *rollback.Losses) error {
 	all, err := c.controlsIgnoredBy06(ctx, o)
 	for _, r := range all {
 		lost.Add(ignoredControls, describeRestrictions([]gateway.Restriction{r}))

@@ -14,6 +14,7 @@ import (
 
 	"causeway/internal/kinds"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/options"
 	"causeway/k8s/rollback"
 	"causeway/policy"
 	policymanifest "causeway/policy/manifest"
@@ -47,7 +48,7 @@ func (c *Cluster) policyClosures(ctx context.Context) (lines []string, err error
 }
 
 // gatewayPolicyClosures names the policies that will restrict gateways.
-func (c *apiClient) gatewayPolicyClosures(ctx context.Context, o Options) (lines []string, err error) {
+func (c *apiClient) gatewayPolicyClosures(ctx context.Context, o options.Options) (lines []string, err error) {
 	if !o.Gateway.Enabled || !policyModeOf(&o, nil).Enforces() {
 		return nil, nil
 	}
@@ -69,7 +70,7 @@ func (c *apiClient) gatewayPolicyClosures(ctx context.Context, o Options) (lines
 
 // deniedProbes describes the rules that would fail the kubelet's probes or HTTP hooks after
 // an upgrade from 0.6.0, which always admits a pod's own node.
-func (c *Cluster) deniedProbes(ctx context.Context, o Options) (lines []string, err error) {
+func (c *Cluster) deniedProbes(ctx context.Context, o options.Options) (lines []string, err error) {
 	policies, err := c.api.listPolicies(ctx)
 	if err != nil {
 		return nil, err
@@ -78,7 +79,7 @@ func (c *Cluster) deniedProbes(ctx context.Context, o Options) (lines []string, 
 	if !slices.ContainsFunc(policy.NewlyDenied(policies), deniesHost) || !policyModeOf(&o, nil).Enforces() {
 		return nil, nil
 	}
-	if o.Mode == ModeChained {
+	if o.Mode == options.ModeChained {
 		cilium, err := c.detector.findCilium(ctx)
 		if err != nil || cilium != nil {
 			return nil, err // Cilium enforces these rules, as before.

@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"causeway/k8s/install/options"
 	"causeway/k8s/settings"
 )
 
@@ -82,10 +83,10 @@ func TestDeniedProbes(t *testing.T) {
 		"toPorts: [{ports: [{protocol: UDP}]}]": "",
 	} {
 		cluster := clusterWithDenial(t, "ingressDeny: [{"+rule+"}]")
-		lines, err := cluster.deniedProbes(t.Context(), Options{})
+		lines, err := cluster.deniedProbes(t.Context(), options.Options{})
 		wantOneLine(t, rule, lines, err, want)
 
-		lines, err = cluster.deniedProbes(t.Context(), Options{Policy: settings.Policy{Audit: true}})
+		lines, err = cluster.deniedProbes(t.Context(), options.Options{Policy: settings.Policy{Audit: true}})
 		wantOneLine(t, rule+" in audit mode", lines, err, "")
 	}
 }

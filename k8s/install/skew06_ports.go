@@ -14,12 +14,13 @@ import (
 
 	"causeway/k8s"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/options"
 	"causeway/policy"
 )
 
 // portClosures describes the deny rules that clients of 0.6.0 could pass at a node port or host
 // port, each with the first pod behind such a port.
-func (c *Cluster) portClosures(ctx context.Context, o Options) (lines []string, err error) {
+func (c *Cluster) portClosures(ctx context.Context, o options.Options) (lines []string, err error) {
 	policies, err := c.api.listPolicies(ctx)
 	if err != nil || !slices.ContainsFunc(policies, hasDenyRule) {
 		return nil, err

@@ -1,6 +1,10 @@
 package install
 
-import "testing"
+import (
+	"testing"
+
+	"causeway/k8s/install/options"
+)
 
 func TestPortClosures(t *testing.T) {
 	const cart, db = "endpointSelector: {matchLabels: {app: cart}}, ", "endpointSelector: {matchLabels: {app: db}}, "
@@ -29,7 +33,7 @@ func TestPortClosures(t *testing.T) {
 				 spec: {containers: [{ports: [{containerPort: 8080, hostPort: 80}, {name: admin, containerPort: 9000}]}]}}]`,
 		})
 
-		lines, err := cluster.portClosures(t.Context(), Options{ClusterName: "east"})
+		lines, err := cluster.portClosures(t.Context(), options.Options{ClusterName: "east"})
 		wantOneLine(t, spec, lines, err, want)
 	}
 }

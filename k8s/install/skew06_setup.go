@@ -8,14 +8,15 @@ import (
 
 	"causeway/internal/kinds"
 	"causeway/internal/version"
+	"causeway/k8s/install/options"
 	"causeway/k8s/internal/peerings"
 	policykinds "causeway/policy/manifest"
 )
 
 // checkReleaseClosures does in the setup Job what the CLI does before an upgrade from 0.6.0. The
 // Job has no access to the agents, so it knows nothing about peers and tokens.
-func (c *Cluster) checkReleaseClosures(ctx context.Context, r release, report func(Step)) error {
-	if !r.previous.isCurrent {
+func (c *Cluster) checkReleaseClosures(ctx context.Context, r options.Release, report func(Step)) error {
+	if !r.Previous.IsCurrent {
 		return nil
 	}
 

@@ -11,14 +11,16 @@ import (
 
 	"causeway/internal/dev/testenv"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/internal/sample"
+	"causeway/k8s/install/options"
 )
 
 func TestSetupNamesWhatAnUpgradeCloses(t *testing.T) {
 	testenv.Release(t, testenv.Install)
 	r := newReleaseTest(t)
 	r.addCalico()
-	o := testOptions()
-	o.Mode = ModeChained
+	o := sample.Minimal()
+	o.Mode = options.ModeChained
 	o.Encryption = ""
 	o.PodCIDRs = nil
 	o.ServiceCIDRs = nil
@@ -38,7 +40,7 @@ func TestSetupNamesWhatAnUpgradeCloses(t *testing.T) {
 	// Without this key, the options are as 0.6.0 stores them.
 	r.must(nil, patchObject(t.Context(), r.admin.api,
 		&corev1.ConfigMap{Namespace: DefaultNamespace, Name: OptionsName},
-		map[string]any{"data": map[string]any{peerIPsKey: nil}}))
+		map[string]any{"data": map[string]any{"peer-ips-0.6.0": nil}}))
 	r.rejects(o, detect, "of the pod default/cart")
 
 	steps, err := r.setup(o, detect+"setup: {check: false}")

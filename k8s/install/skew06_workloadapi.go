@@ -11,14 +11,15 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/options"
 	"causeway/k8s/watch"
 )
 
 // Version 0.6.0 serves the Workload API's TCP endpoint to every pod, whatever its spec says.
 
 // workloadAPIClosures names the pods that have the endpoint's address only in a ConfigMap.
-func (c *apiClient) workloadAPIClosures(ctx context.Context, o Options) ([]string, error) {
-	if !o.WorkloadIdentity.Enabled || o.Mode == ModeChained {
+func (c *apiClient) workloadAPIClosures(ctx context.Context, o options.Options) ([]string, error) {
+	if !o.WorkloadIdentity.Enabled || o.Mode == options.ModeChained {
 		return nil, nil
 	}
 

@@ -10,11 +10,12 @@ import (
 
 	"causeway/internal/cilium"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/options"
 )
 
 // checkStandby requires the option wherever ClusterMesh runs, and rejects it where
 // nothing would carry the traffic. a may be nil.
-func (pf preflight) checkStandby(ctx context.Context, o Options, a *ciliumAgents) error {
+func (pf preflight) checkStandby(ctx context.Context, o options.Options, a *ciliumAgents) error {
 	switch {
 	case a == nil && o.Standby:
 		return errors.New("--standby needs --mode chained, in a cluster that runs Cilium")

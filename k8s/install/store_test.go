@@ -7,6 +7,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"causeway/k8s/install/internal/naming"
+	"causeway/k8s/install/internal/sample"
 )
 
 func TestStoreRunsBeforeCloudController(t *testing.T) {
@@ -16,7 +17,7 @@ func TestStoreRunsBeforeCloudController(t *testing.T) {
 	if node := testClusterNode("a", "", taint); !canRunMember(&node) {
 		t.Error("an uninitialized node is not chosen")
 	}
-	pod := podOf(t, testOptions(), naming.StoreComponent).Spec
+	pod := podOf(t, sample.Minimal(), naming.StoreComponent).Spec
 	if pod.NodeSelector[corev1.LabelOSStable] != "linux" {
 		t.Errorf("etcd could be scheduled on Windows with the node selector %v", pod.NodeSelector)
 	}

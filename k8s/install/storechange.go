@@ -14,6 +14,7 @@ import (
 	"causeway/internal/wait"
 	"causeway/k8s/etcdkeeper/plan"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/options"
 )
 
 // This file checks and awaits changes to a running etcd. The controller makes them.
@@ -22,7 +23,7 @@ func memberName(i int) string { return plan.PodName(i) }
 
 // checkStoreChange rejects members without nodes, and a change that would stop a
 // member needed for quorum.
-func (pf preflight) checkStoreChange(ctx context.Context, has, o Options) error {
+func (pf preflight) checkStoreChange(ctx context.Context, has, o options.Options) error {
 	if err := pf.checkNewMembers(ctx, has, o); err != nil {
 		return err
 	}
@@ -41,7 +42,7 @@ func (pf preflight) checkStoreChange(ctx context.Context, has, o Options) error 
 	return checkQuorum(has, o, pods)
 }
 
-func (pf preflight) checkNewMembers(ctx context.Context, has, o Options) error {
+func (pf preflight) checkNewMembers(ctx context.Context, has, o options.Options) error {
 	var added []string
 	if o.Release == "" { // A rollback of a release may name nodes that are gone.
 		added = slices.DeleteFunc(slices.Clone(o.Etcd.Nodes), func(n string) bool {
@@ -58,13 +59,13 @@ func (pf preflight) checkNewMembers(ctx context.Context, has, o Options) error {
 	if fit := len(chooseNodes(storeCandidates(&o, nodes), o.Etcd.Members)); o.Etcd.Members > has.Etcd.Members && fit < o.Etcd.Members {
 		return tooFewNodes(fit, len(nodes), o.Etcd.Members)
 	}
-	return checkStoreNodes(nodes, Options{Etcd: Etcd{Nodes: added}})
+	return checkStoreNodes(nodes, options.Options{Etcd: options.Etcd{Nodes: added}})
 }
 
 // checkQuorum rejects a restart of the members while one is needed for quorum, because
 // Kubernetes replaces the pods without checking the others. voters has nil for a
 // member without a pod.
-func checkQuorum(has, o Options, voters map[string]*corev1.Pod) error {
+func checkQuorum(has, o options.Options, voters map[string]*corev1.Pod) error {
 	var unavailable []string
 	restarts := false // whether a ready member restarts; none does in the rollback of a failed upgrade
 	for name, pod := range voters {
@@ -105,7 +106,7 @@ func isReady(p *corev1.Pod) bool {
 
 // awaitMembers waits until the controller has added, moved and removed members as the
 // options say. The controller must be ready.
-func (c *apiClient) awaitMembers(ctx context.Context, o Options, report func(Step)) error {
+func (c *apiClient) awaitMembers(ctx context.Context, o options.Options, report func(Step)) error {
 	const object = "etcd members"
 	last := ""
 	for {
@@ -115,7 +116,7 @@ func (c *apiClient) awaitMembers(ctx context.Context, o Options, report func(Ste
 		}
 		if stored != nil {
 			r := stored.Report
-			if (r.Want == o.Etcd.Members || o.growsStore) && slices.Equal(r.Listed, o.Etcd.Nodes) && !r.Busy {
+			if (r.Want == o.Etcd.Members || o.GrowsStore) && slices.Equal(r.Listed, o.Etcd.Nodes) && !r.Busy {
 				if last != "" {
 					report(Step{Object: object, Did: Ready})
 				}
@@ -137,7 +138,7 @@ func (c *apiClient) awaitMembers(ctx context.Context, o Options, report func(Ste
 }
 
 // changesStorePods reports whether two sets of options give etcd different pods.
-func changesStorePods(a, b Options) (bool, error) {
+func changesStorePods(a, b options.Options) (bool, error) {
 	before, err := storeStatefulSet(a)
 	if err != nil {
 		return false, err

@@ -12,6 +12,8 @@ import (
 
 	"causeway/k8s/etcdkeeper"
 	"causeway/k8s/install/internal/naming"
+	"causeway/k8s/install/internal/sample"
+	"causeway/k8s/install/options"
 )
 
 func TestStoreKeepsItsMajority(t *testing.T) {
@@ -31,8 +33,8 @@ func TestStoreKeepsItsMajority(t *testing.T) {
 		"five tolerate one more":       {"- v1 v1 v1 v1", "v2", 5, "<nil>"},
 		"but not with two of them out": {"- v1 - v1 v1", "v2", 5, "without causeway-etcd-0 and causeway-etcd-2"},
 	} {
-		has := testOptions()
-		o := testOptions()
+		has := sample.Minimal()
+		o := sample.Minimal()
 		has.Image = "v1"
 		o.Image = tc.image
 		o.Etcd.Members = tc.wanted
@@ -51,8 +53,8 @@ func TestStoreKeepsItsMajority(t *testing.T) {
 }
 
 func TestMembersDoNotRestartWhenEtcdGrows(t *testing.T) {
-	one := testOptions()
-	three := testOptions()
+	one := sample.Minimal()
+	three := sample.Minimal()
 	one.Etcd.Members = 1
 	one.Etcd.Nodes = []string{"a"}
 	three.Etcd.Nodes = []string{"b", "c", "d"}
@@ -66,7 +68,7 @@ func TestMembersDoNotRestartWhenEtcdGrows(t *testing.T) {
 
 // testMove asks the controller, which does not run here, to move the last member to
 // another node and back.
-func testMove(t *testing.T, c *testClient, o Options) {
+func testMove(t *testing.T, c *testClient, o options.Options) {
 	o.Etcd.Nodes = append(slices.Clone(o.Etcd.Nodes[:2]), "host4")
 	if err := c.CheckCluster(t.Context(), o); err == nil || !strings.Contains(err.Error(), "no node has the label") {
 		t.Errorf("to a node that there is not: %v", err)

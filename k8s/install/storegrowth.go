@@ -5,6 +5,8 @@ import (
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
+
+	"causeway/k8s/install/options"
 )
 
 // A small cluster gets one etcd member, and the controller makes that three when the cluster has
@@ -13,18 +15,18 @@ import (
 
 // choosesMembers reports whether options that are not completed yet fix the number of members.
 // has holds the installed options, or is nil.
-func choosesMembers(o *Options, has *Options) bool {
+func choosesMembers(o *options.Options, has *options.Options) bool {
 	if has == nil || o.Release != "" {
 		return o.Etcd.Members != 0 || len(o.Etcd.Nodes) > 0
 	}
-	return !has.growsStore || o.Etcd.Members != has.Etcd.Members || !slices.Equal(o.Etcd.Nodes, has.Etcd.Nodes)
+	return !has.GrowsStore || o.Etcd.Members != has.Etcd.Members || !slices.Equal(o.Etcd.Nodes, has.Etcd.Nodes)
 }
 
 // followGrowth updates stored options whose number of members is left to the controller. Once
 // that has added members, the options describe those, so that no later change removes them.
-func (c *apiClient) followGrowth(ctx context.Context, stored *corev1.ConfigMap, o *Options) {
-	o.growsStore = stored.Data[growsKey] != ""
-	if !o.growsStore {
+func (c *apiClient) followGrowth(ctx context.Context, stored *corev1.ConfigMap, o *options.Options) {
+	o.GrowsStore = stored.Data[options.GrowsKey] != ""
+	if !o.GrowsStore {
 		return
 	}
 
@@ -48,5 +50,5 @@ func (c *apiClient) followGrowth(ctx context.Context, stored *corev1.ConfigMap, 
 	}
 
 	o.Etcd.Members = record.State.Members
-	o.growsStore = false
+	o.GrowsStore = false
 }

@@ -17,6 +17,7 @@ import (
 	"causeway/k8s/etcdkeeper"
 	"causeway/k8s/etcdkeeper/plan"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/options"
 )
 
 // In a new ModeCNI cluster, most volume provisioners are pods that wait for the
@@ -30,7 +31,7 @@ func storeDir(token string) string { return plan.DataRoot + "/" + token }
 // RemoveStoreData deletes this node's etcd data for the installation with the
 // given token. No member may be running.
 func RemoveStoreData(token string) error {
-	if !matches(tokenPattern, token) {
+	if !options.Matches(options.TokenPattern, token) {
 		return fmt.Errorf("--store-data %q is not an installation token of up to 64 letters, digits and hyphens", token)
 	}
 	return os.RemoveAll(storeDir(token))
@@ -39,8 +40,8 @@ func RemoveStoreData(token string) error {
 // PlaceStore selects the nodes that hold a new installation's etcd data, if it
 // uses local disks. It prefers nodes that no autoscaler owns, and spreads them over
 // as many zones as possible.
-func (c *Cluster) PlaceStore(ctx context.Context, o *Options) error {
-	if o.Mode != ModeCNI || o.Etcd.StorageClass != "" || len(o.Etcd.Nodes) > 0 {
+func (c *Cluster) PlaceStore(ctx context.Context, o *options.Options) error {
+	if o.Mode != options.ModeCNI || o.Etcd.StorageClass != "" || len(o.Etcd.Nodes) > 0 {
 		return nil
 	}
 	if store, err := c.api.keeper(o.Namespace).Survey(ctx); err != nil || store.Used() {
@@ -64,10 +65,10 @@ const oneMemberDetected = "etcd: one member, which grows to 3 when the cluster h
 
 // fitStore completes the number of members and their nodes, from the installed
 // options, from retained data or from the cluster's size.
-func (c *Cluster) fitStore(ctx context.Context, has, o *Options) (detected []string, err error) {
-	setDefault(&o.Etcd.Members, len(o.Etcd.Nodes))
+func (c *Cluster) fitStore(ctx context.Context, has, o *options.Options) (detected []string, err error) {
+	options.SetDefault(&o.Etcd.Members, len(o.Etcd.Nodes))
 	if has != nil {
-		setDefault(&o.Etcd.Members, has.Etcd.Members)
+		options.SetDefault(&o.Etcd.Members, has.Etcd.Members)
 		if o.Release != "" || len(o.Etcd.Nodes) == 0 || o.Etcd.Members == has.Etcd.Members ||
 			!slices.Equal(o.Etcd.Nodes, has.Etcd.Nodes) {
 			return nil, nil
@@ -93,11 +94,11 @@ func (c *Cluster) fitStore(ctx context.Context, has, o *Options) (detected []str
 	if s == nil {
 		s = &plan.State{OnNodes: true}
 	}
-	setDefault(&o.Etcd.Members, s.Members)
+	options.SetDefault(&o.Etcd.Members, s.Members)
 	if o.Release != "" || !s.OnNodes || (has == nil && o.Etcd.StorageClass != "") {
 		return nil, nil
 	}
-	if matches(tokenPattern, s.Token) {
+	if options.Matches(options.TokenPattern, s.Token) {
 		o.Etcd.Token = s.Token // so that a purge finds the directories
 	}
 	if has == nil && len(o.Etcd.Nodes) > 0 {
@@ -127,9 +128,9 @@ func tooFewNodes(fit, all, members int) error {
 
 // storeCandidates returns the nodes that etcd's node selector admits, without the
 // taints that it tolerates.
-func storeCandidates(o *Options, nodes []corev1.Node) (eligible []corev1.Node) {
+func storeCandidates(o *options.Options, nodes []corev1.Node) (eligible []corev1.Node) {
 	for _, n := range nodes {
-		if selected, taints := o.Etcd.admits(&n); selected && k8s.UnsupportedNode(&n) == "" {
+		if selected, taints := o.Etcd.Admits(&n); selected && k8s.UnsupportedNode(&n) == "" {
 			n.Spec.Taints = taints
 			eligible = append(eligible, n)
 		}
@@ -169,7 +170,7 @@ func canRunMember(n *corev1.Node) bool {
 }
 
 // checkStoreNodes rejects nodes that do not exist.
-func checkStoreNodes(nodes []corev1.Node, o Options) error {
+func checkStoreNodes(nodes []corev1.Node, o options.Options) error {
 	for _, name := range o.Etcd.Nodes {
 		if !slices.ContainsFunc(nodes, func(n corev1.Node) bool { return n.Labels[corev1.LabelHostname] == name }) {
 			return fmt.Errorf("--etcd-nodes: no node has the label %s=%s", corev1.LabelHostname, name)

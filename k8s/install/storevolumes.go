@@ -18,13 +18,14 @@ import (
 	"causeway/k8s/etcdkeeper"
 	"causeway/k8s/install/internal/jsontree"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/options"
 )
 
 // This file prepares etcd's volumes and StatefulSet for the objects that Install or
 // Helm applies next.
 
 // checkStoreData rejects options that do not fit the data that exists.
-func (c *apiClient) checkStoreData(ctx context.Context, o Options) error {
+func (c *apiClient) checkStoreData(ctx context.Context, o options.Options) error {
 	store, err := c.keeper(o.Namespace).Survey(ctx)
 	if err != nil || !store.Used() {
 		return err
@@ -69,7 +70,7 @@ func smallClaims(store *etcdkeeper.Objects, size string) (small []*corev1.Persis
 	}
 	for _, claim := range store.Claims {
 		if claim != nil && claim.Status.Phase == corev1.ClaimBound &&
-			isLarger(size, *claim.Spec.Resources.Requests.Storage()) {
+			options.IsLarger(size, *claim.Spec.Resources.Requests.Storage()) {
 			small = append(small, claim)
 		}
 	}
@@ -77,7 +78,7 @@ func smallClaims(store *etcdkeeper.Objects, size string) (small []*corev1.Persis
 }
 
 // prepareStore finds or places etcd's data, and grows its volumes.
-func (c *apiClient) prepareStore(ctx context.Context, o Options, report func(Step)) error {
+func (c *apiClient) prepareStore(ctx context.Context, o options.Options, report func(Step)) error {
 	keeper := c.keeper(o.Namespace)
 	set, err := storeStatefulSet(o)
 	if err != nil {

@@ -4,19 +4,22 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"causeway/k8s/install/internal/sample"
+	"causeway/k8s/install/options"
 )
 
 func TestOptionsMustFitTheData(t *testing.T) {
 	for _, tc := range []struct {
 		expands bool
-		change  func(*Options)
+		change  func(*options.Options)
 		want    string
 	}{
-		{false, func(*Options) {}, "<nil>"},
-		{true, func(o *Options) { o.Etcd.StorageSize = "4Gi" }, "<nil>"},
-		{false, func(o *Options) { o.Etcd.StorageSize = "4Gi" }, `StorageClass "fast" does not have allowVolumeExpansion`},
-		{true, func(o *Options) { o.Etcd.StorageSize = "1Gi" }, "volumes cannot shrink"},
-		{true, func(o *Options) { o.Etcd.Nodes = []string{"a", "b", "c"} }, "cannot move to the nodes' disks"},
+		{false, func(*options.Options) {}, "<nil>"},
+		{true, func(o *options.Options) { o.Etcd.StorageSize = "4Gi" }, "<nil>"},
+		{false, func(o *options.Options) { o.Etcd.StorageSize = "4Gi" }, `StorageClass "fast" does not have allowVolumeExpansion`},
+		{true, func(o *options.Options) { o.Etcd.StorageSize = "1Gi" }, "volumes cannot shrink"},
+		{true, func(o *options.Options) { o.Etcd.Nodes = []string{"a", "b", "c"} }, "cannot move to the nodes' disks"},
 	} {
 		c := clusterOf(t, map[string]string{
 			"storageclasses": fmt.Sprintf("[{metadata: {name: fast}, allowVolumeExpansion: %t}]", tc.expands),
@@ -25,8 +28,8 @@ func TestOptionsMustFitTheData(t *testing.T) {
 			"persistentvolumes": "[{metadata: {name: v}, " +
 				"spec: {claimRef: {namespace: causeway-system, name: data-causeway-etcd-0}}}]",
 		})
-		has := testOptions()
-		o := testOptions()
+		has := sample.Minimal()
+		o := sample.Minimal()
 		tc.change(&o)
 		if err := c.admit(t.Context(), &has, o); !strings.Contains(fmt.Sprint(err), tc.want) {
 			t.Errorf("got %v, want %s", err, tc.want)

@@ -16,12 +16,14 @@ import (
 	"causeway/internal/dev/testenv"
 	"causeway/k8s/boot"
 	"causeway/k8s/install/internal/naming"
+	"causeway/k8s/install/internal/sample"
+	"causeway/k8s/install/options"
 	"causeway/k8s/newnodes"
 	"causeway/k8s/objects"
 )
 
 func TestOwnPodsTolerateStartupTaints(t *testing.T) {
-	o := testOptions()
+	o := sample.Minimal()
 	check, err := imageCheckPod(o)
 	if err != nil {
 		t.Fatal(err)
@@ -33,7 +35,7 @@ func TestOwnPodsTolerateStartupTaints(t *testing.T) {
 	} {
 		for _, key := range []string{boot.TaintNotReady, boot.TaintNotReadyAutoscaler, boot.TaintCiliumNotReady} {
 			node := &corev1.Node{Spec: corev1.NodeSpec{Taints: []corev1.Taint{{Key: key, Effect: corev1.TaintEffectNoExecute}}}}
-			if _, left := (Workload{Tolerations: tolerations}).admits(node); len(left) > 0 {
+			if _, left := (options.Workload{Tolerations: tolerations}).Admits(node); len(left) > 0 {
 				t.Errorf("%s: %v is not tolerated", name, left)
 			}
 		}
@@ -42,7 +44,7 @@ func TestOwnPodsTolerateStartupTaints(t *testing.T) {
 
 // kubectl apply would run the hook at once.
 func TestPlainTemplateHasNoUninstallHook(t *testing.T) {
-	for name := range render(t, testOptions()) {
+	for name := range render(t, sample.Minimal()) {
 		if strings.Contains(name, "causeway-uninstall") || strings.Contains(name, "causeway-test") {
 			t.Errorf("it has %s", name)
 		}
@@ -212,8 +214,8 @@ func testNewNodes(t *testing.T, cp *controlPlane, c *testClient) {
 	t.Log("a rollback whose pods do not become ready in time")
 	stop()
 	tasks.Wait()
-	o := testOptions()
-	o.Mode = ModeChained
+	o := sample.Minimal()
+	o.Mode = options.ModeChained
 	o.Namespace = DefaultNamespace
 	short, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()

@@ -16,6 +16,7 @@ import (
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/naming"
 	"causeway/k8s/install/internal/podstatus"
+	"causeway/k8s/install/options"
 )
 
 // Agents, etcd and the controller use the host network, so they become ready even if
@@ -36,7 +37,7 @@ var errNoCause = errors.New("the kubelet has reported no cause: see its log")
 // RunTestPod starts a pod in the pod network of a ready installation, and deletes it
 // again. It fails if the pod does not start on its node. If the cluster does not
 // admit the pod, or ctx expires before a cause is known, it only reports a warning.
-func RunTestPod(ctx context.Context, c *Cluster, o Options, report func(Step)) error {
+func RunTestPod(ctx context.Context, c *Cluster, o options.Options, report func(Step)) error {
 	patience, cancel := context.WithTimeoutCause(ctx, testPodPatience, errNoCause)
 	defer cancel()
 
@@ -58,7 +59,7 @@ type podTest struct {
 	report   func(Step)
 }
 
-func (t podTest) run(ctx context.Context, o Options) error {
+func (t podTest) run(ctx context.Context, o options.Options) error {
 	agent, taint, err := t.chooseAgent(ctx, o.Namespace)
 	if err != nil {
 		return fmt.Errorf("%w: %w", errUntested, err)

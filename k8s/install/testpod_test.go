@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"k8s.io/client-go/rest"
+
+	"causeway/k8s/install/internal/sample"
 )
 
 func TestRunTestPod(t *testing.T) {
@@ -63,7 +65,7 @@ func TestRunTestPod(t *testing.T) {
 		}
 
 		var steps []Step
-		err = RunTestPod(ctx, c, testOptions(), func(s Step) { steps = append(steps, s) })
+		err = RunTestPod(ctx, c, sample.Minimal(), func(s Step) { steps = append(steps, s) })
 		if (err != nil) != tc.fails || !strings.Contains(fmt.Sprint(steps, err), tc.want) || deleted != tc.created {
 			t.Errorf("%s: steps %v, error %v, deleted %t; want %q", name, steps, err, deleted, tc.want)
 		}

@@ -7,11 +7,12 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"causeway/internal/dev/testenv"
+	"causeway/k8s/install/internal/sample"
 )
 
 func TestTLSInspectionInstallsOnlyTheGrantCRD(t *testing.T) {
 	testenv.Release(t, testenv.Install)
-	o := testOptions()
+	o := sample.Minimal()
 	o.TLSInspection.Enabled = true
 	for name, install := range map[string]func(*testClient) error{
 		"CLI": func(c *testClient) error { return c.Install(t.Context(), o, Settings{Report: func(Step) {}}) },

@@ -11,12 +11,13 @@ import (
 
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/naming"
+	"causeway/k8s/install/options"
 )
 
 // needsNodeRestore reports whether agents have written CNI configurations to
 // nodes. It also sets o's image to one that is known to run, because the
 // configured one may not exist.
-func (c *Cluster) needsNodeRestore(ctx context.Context, o *Options) (bool, error) {
+func (c *Cluster) needsNodeRestore(ctx context.Context, o *options.Options) (bool, error) {
 	pods, err := kube.List[corev1.Pod](ctx, c.api, o.Namespace, metav1.ListOptions{
 		LabelSelector: selectorText(naming.AgentComponent),
 	})
@@ -33,7 +34,7 @@ func (c *Cluster) needsNodeRestore(ctx context.Context, o *Options) (bool, error
 		}
 	}
 	// Without pods, an earlier uninstall may have missed a node.
-	return o.Mode == ModeChained || len(pods) == 0, nil
+	return o.Mode == options.ModeChained || len(pods) == 0, nil
 }
 
 // checkNoUninstall rejects a change during an uninstall, whose pods would undo it.

@@ -10,13 +10,14 @@ import (
 
 	"causeway/identity"
 	"causeway/k8s/install/internal/podnetwork"
+	"causeway/k8s/install/options"
 )
 
 // planUnknownPods lets encryption all drop packets to the unknown addresses in the pod
 // CIDRs, and rejects it if those may be other machines'. The agents would reject it too,
 // so skipChecks only accepts running pods outside the CIDRs.
-func (det detector) planUnknownPods(ctx context.Context, o *Options, skipChecks bool, f *Findings) error {
-	if !o.encryptsPods() || !o.RouteByAddress {
+func (det detector) planUnknownPods(ctx context.Context, o *options.Options, skipChecks bool, f *Findings) error {
+	if !o.EncryptsPods() || !o.RouteByAddress {
 		return nil
 	}
 
@@ -49,7 +50,7 @@ func (det detector) planUnknownPods(ctx context.Context, o *Options, skipChecks 
 }
 
 // CheckEncryption rejects options whose encryption the setup Job would reject.
-func (c *Cluster) CheckEncryption(ctx context.Context, o Options) error {
+func (c *Cluster) CheckEncryption(ctx context.Context, o options.Options) error {
 	return c.detector.planUnknownPods(ctx, &o, false, new(Findings))
 }
 
@@ -100,7 +101,7 @@ func primaryIPs(n corev1.Node) (ips []string) {
 
 // podOnlyRanges returns the CIDRs that belong to the CNI plugin alone. A VPC's subnet is
 // never among them: even one that is delegated to pods may serve other clusters too.
-func (det detector) podOnlyRanges(ctx context.Context, s podnetwork.Survey, o Options) ([]netip.Prefix, error) {
+func (det detector) podOnlyRanges(ctx context.Context, s podnetwork.Survey, o options.Options) ([]netip.Prefix, error) {
 	switch plugin := s.Plugin(); {
 	case plugin == "Calico" && len(s.Blocks) > 0, plugin == "Azure CNI Overlay", plugin == "Cilium":
 		return det.podRanges(ctx, s, o.ServiceCIDRs)

@@ -7,6 +7,7 @@ import (
 
 	"causeway/identity"
 	"causeway/k8s/install/internal/podnetwork"
+	"causeway/k8s/install/options"
 )
 
 func TestEncryptionOfAllNeedsCIDRsWithOnlyPods(t *testing.T) {
@@ -42,8 +43,8 @@ func TestEncryptionOfAllNeedsCIDRsWithOnlyPods(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			given := release{
-				Mode: ModeChained, RouteByAddress: true, Encryption: identity.EncryptAll, ExclusivePodCIDRs: tc.exclusive,
+			given := options.Release{
+				Mode: options.ModeChained, RouteByAddress: true, Encryption: identity.EncryptAll, ExclusivePodCIDRs: tc.exclusive,
 				ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("172.20.0.0/16")}}
 			if tc.cidr != "" {
 				given.PodCIDRs = []netip.Prefix{netip.MustParsePrefix(tc.cidr)}
@@ -66,14 +67,14 @@ func TestEncryptionOfAllNeedsCIDRsWithOnlyPods(t *testing.T) {
 
 func TestUpgradeRejectsPlaintextBeforeAnyChange(t *testing.T) {
 	c := clusterOf(t, map[string]string{"nodes": threeNodes("", false), "daemonsets": yamlDaemon("aws-node", "")})
-	has := Options{
-		ClusterName: "east", Mode: ModeChained, RouteByAddress: true, Encryption: identity.EncryptAll,
+	has := options.Options{
+		ClusterName: "east", Mode: options.ModeChained, RouteByAddress: true, Encryption: identity.EncryptAll,
 		ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("172.20.0.0/16")},
 	}
 	has.SetDefaults()
 
 	o := has
-	if _, err := c.Plan(t.Context(), &has, &o, Planning{SkipChecks: true}); err == nil || !strings.Contains(err.Error(), "plaintext") {
+	if _, err := c.Plan(t.Context(), &has, &o, options.Planning{SkipChecks: true}); err == nil || !strings.Contains(err.Error(), "plaintext") {
 		t.Errorf("got %v", err)
 	}
 }

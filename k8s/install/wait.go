@@ -20,11 +20,12 @@ import (
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/naming"
 	"causeway/k8s/install/internal/podstatus"
+	"causeway/k8s/install/options"
 )
 
 // Wait blocks until all pods of an installation are ready and up to date. If ctx
 // is done first, the error describes what was still pending.
-func (c *Cluster) Wait(ctx context.Context, o Options, report func(Step)) error {
+func (c *Cluster) Wait(ctx context.Context, o options.Options, report func(Step)) error {
 	workloads, err := workloadObjects(o)
 	if err != nil {
 		return err

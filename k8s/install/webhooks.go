@@ -12,6 +12,7 @@ import (
 
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/naming"
+	"causeway/k8s/install/options"
 )
 
 // webhookConfig is a part of a mutating or validating webhook configuration.
@@ -41,7 +42,7 @@ type webhookRule struct {
 // webhookWarnings names the webhooks that could deadlock with Causeway: its pods
 // cannot be created without them, and their own pods wait for an agent. It skips
 // what the user may not read.
-func (det detector) webhookWarnings(ctx context.Context, o Options) (warnings []string) {
+func (det detector) webhookWarnings(ctx context.Context, o options.Options) (warnings []string) {
 	namespace := det.namespaceLabels(ctx, o)
 	for _, kind := range []string{"MutatingWebhookConfiguration", "ValidatingWebhookConfiguration"} {
 		objects, _ := det.api.ListOptional(ctx, admissionAPI, kind, 0)
@@ -63,7 +64,7 @@ func (det detector) webhookWarnings(ctx context.Context, o Options) (warnings []
 }
 
 // namespaceLabels returns the labels that the installation's namespace will have.
-func (det detector) namespaceLabels(ctx context.Context, o Options) map[string]string {
+func (det detector) namespaceLabels(ctx context.Context, o options.Options) map[string]string {
 	all := map[string]string{corev1.LabelMetadataName: o.Namespace}
 	if existing, err := kube.Get[corev1.Namespace](ctx, det.api, "", o.Namespace); err == nil {
 		maps.Copy(all, existing.Labels)
@@ -76,7 +77,7 @@ func (det detector) namespaceLabels(ctx context.Context, o Options) map[string]s
 
 // blocksPods reports whether the webhook runs in the cluster, and must be up to create
 // a pod that the pod network depends on. It assumes that any matchConditions hold.
-func (w webhook) blocksPods(namespace map[string]string, o Options) bool {
+func (w webhook) blocksPods(namespace map[string]string, o options.Options) bool {
 	if w.FailurePolicy == "Ignore" || w.ClientConfig.URL != "" {
 		return false
 	}

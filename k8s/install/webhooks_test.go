@@ -3,6 +3,8 @@ package install
 import (
 	"strings"
 	"testing"
+
+	"causeway/k8s/install/internal/sample"
 )
 
 func TestWebhookWarnings(t *testing.T) {
@@ -26,7 +28,7 @@ func TestWebhookWarnings(t *testing.T) {
 				resource:         "[{metadata: {name: engine}, webhooks: [{name: policy.test, " + fields + "}]}]",
 				DefaultNamespace: "{apiVersion: v1, kind: Namespace, metadata: {labels: {exempt: 'true'}}}",
 			})
-			got := strings.Join(c.detector.webhookWarnings(t.Context(), testOptions()), "")
+			got := strings.Join(c.detector.webhookWarnings(t.Context(), sample.Minimal()), "")
 			if strings.Contains(got, "policy.test") != want {
 				t.Errorf("%s with %s: %q", resource, fields, got)
 			}

@@ -10,12 +10,13 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"sigs.k8s.io/yaml"
 
-	"causeway/internal/ports"
 	"causeway/k8s/install/internal/jsontree"
 	"causeway/k8s/install/internal/naming"
+	"causeway/k8s/install/internal/sample"
+	"causeway/k8s/install/options"
 )
 
-func withPorts(o *Options) {
+func withPorts(o *options.Options) {
 	o.Ports.WireGuard = []uint16{51881, 51882}
 	o.WorkloadIdentity.Enabled = true
 	for i, p := range o.Ports.Options() {
@@ -23,19 +24,8 @@ func withPorts(o *Options) {
 	}
 }
 
-func withWorkloads(o *Options) {
-	o.ImagePullSecrets = []string{"registry"}
-	o.Gateway.Enabled = true
-	o.Metrics = Metrics{PodMonitor: true, Rules: true, Labels: map[string]string{"release": "prometheus"}}
-	for name, w := range o.Workloads() {
-		_ = w.SetResources([]string{"requests.cpu=250m", "limits.memory=1Gi"})
-		w.SetTolerations([]string{"dedicated=" + name + ":NoSchedule", "spot"})
-		w.NodeSelector = map[string]string{"pool": name}
-	}
-}
-
 func TestNoDefaultPortRemains(t *testing.T) {
-	o := testOptions()
+	o := sample.Minimal()
 	withPorts(&o)
 	objects := jsontree.Text(render(t, o))
 	for _, p := range o.Ports.Options() {
@@ -46,8 +36,8 @@ func TestNoDefaultPortRemains(t *testing.T) {
 }
 
 func TestEveryPodHasItsComponentsSettings(t *testing.T) {
-	o := testOptions()
-	withWorkloads(&o)
+	o := sample.Minimal()
+	sample.WithWorkloads(&o)
 	objects := render(t, o)
 	undo, err := undoDaemonSet(o, undoPlan{})
 	if err != nil {
@@ -106,48 +96,23 @@ func TestChartRejectsBadValues(t *testing.T) {
 		"metrics: {podmonitor: true}":                             "podmonitor",
 		"workloadIdentity: {enabled: true, ttl: 1 hour}":          "ttl",
 	} {
-		if _, err := renderWith(t, testOptions(), values); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := renderWith(t, sample.Minimal(), values); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v, want an error about %s", values, err, want)
 		}
 	}
 	for _, values := range []string{"encryption: off", "apiServer: {host: '2001:db8::1', port: 443}", "global: {team: a}", "agent: {resources: {limits: {cpu: 2}}}"} {
-		if _, err := renderWith(t, testOptions(), values); err != nil {
+		if _, err := renderWith(t, sample.Minimal(), values); err != nil {
 			t.Errorf("%s: %v", values, err)
 		}
 	}
 }
 
-func TestCheckRejectsBadPodOptions(t *testing.T) {
-	for want, change := range map[string]func(*Options){
-		"--wireguard-ports":        func(o *Options) { o.Ports.WireGuard = []uint16{51881} },
-		"in use for --gossip-port": func(o *Options) { o.VXLANPort = 7956 },
-		"the policy proxy":         func(o *Options) { o.Ports.Peering = ports.PolicyProxy },
-		"--agent-resources":        func(o *Options) { _ = o.Agent.SetResources([]string{"requests.cpu=2", "limits.cpu=1"}) },
-		"--etcd-resources":         func(o *Options) { _ = o.Etcd.SetResources([]string{"limits.ram=1Gi"}) },
-		"--etcd-tolerations":       func(o *Options) { o.Etcd.SetTolerations([]string{"a=b:Never"}) },
-		"--agent-node-selector":    func(o *Options) { o.Agent.NodeSelector = map[string]string{"a b": "c"} },
-		"--etcd-pod-labels":        func(o *Options) { o.Etcd.PodLabels = map[string]string{"a": "b c"} },
-		"--agent-pod-annotations":  func(o *Options) { o.Agent.PodAnnotations = map[string]string{"a b": ""} },
-		"--agent-priority-class":   func(o *Options) { o.Agent.PriorityClassName = "High" },
-		"--agent-update-strategy":  func(o *Options) { o.Agent.UpdateStrategy = ParseUpdateStrategy("0") },
-		"--mtu":                    func(o *Options) { o.MTU = 1000 },
-		"--image-pull-secrets":     func(o *Options) { o.ImagePullSecrets = []string{"A"} },
-		"--monitoring-labels":      func(o *Options) { o.Metrics.Labels = map[string]string{"a": "b c"} },
-	} {
-		o := testOptions()
-		change(&o)
-		if err := o.Check(); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("got %v, want an error with %q", err, want)
-		}
-	}
-}
-
 func TestPodOptionsAreStored(t *testing.T) {
-	o := testOptions()
+	o := sample.Minimal()
 	withPorts(&o)
-	withWorkloads(&o)
+	sample.WithWorkloads(&o)
 	text := storedOf(t, o)
-	stored, err := parseStored(&corev1.ConfigMap{Data: map[string]string{optionsKey: text}}, yaml.UnmarshalStrict)
+	stored, err := options.ParseStored(&corev1.ConfigMap{Data: map[string]string{options.StoredKey: text}}, yaml.UnmarshalStrict)
 	if err != nil || jsontree.Text(podOf(t, o, naming.AgentComponent)) != jsontree.Text(podOf(t, *stored, naming.AgentComponent)) ||
 		!reflect.DeepEqual(o.Ports, stored.Ports) {
 		t.Errorf("error %v; stored:\n%s", err, text)

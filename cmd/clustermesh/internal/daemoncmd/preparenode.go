@@ -19,6 +19,7 @@ import (
 	"causeway/internal/wait"
 	"causeway/k8s/cni"
 	"causeway/k8s/install"
+	"causeway/k8s/install/options"
 	"causeway/observe/api"
 	"causeway/tunnel/host"
 )
@@ -67,8 +68,8 @@ datapath and stops the proxies, which disconnects pods networked by Causeway.`,
 			if f.Authority == "" && !f.NodeCredentials {
 				return cli.UsageError("no CA specified: pass its directory with --authority DIRECTORY, or pass --node-credentials")
 			}
-			if f.Mode != install.ModeCNI && f.Mode != install.ModeChained {
-				return cli.UsageError("invalid --mode %q: must be %s or %s", f.Mode, install.ModeCNI, install.ModeChained)
+			if f.Mode != options.ModeCNI && f.Mode != options.ModeChained {
+				return cli.UsageError("invalid --mode %q: must be %s or %s", f.Mode, options.ModeCNI, options.ModeChained)
 			}
 			var err error
 			if f.Program, err = os.Executable(); err != nil {
@@ -88,7 +89,7 @@ datapath and stops the proxies, which disconnects pods networked by Causeway.`,
 		},
 	}
 	flags := cmd.Flags()
-	flags.StringVar(&f.Mode, "mode", install.ModeCNI, "`MODE`: cni to provide the pod network, or chained to extend an existing CNI configuration")
+	flags.StringVar(&f.Mode, "mode", options.ModeCNI, "`MODE`: cni to provide the pod network, or chained to extend an existing CNI configuration")
 	flags.StringVar(&f.Authority, "authority", "", "`DIR` containing the cluster's ca.crt and ca.key")
 	flags.BoolVar(&f.NodeCredentials, "node-credentials", false, "the agent gets its own certificate: delete the shared one instead of issuing it")
 	flags.StringVar(&f.PKI, "pki", "/var/lib/causeway/pki", "`DIR` for the agent's certificate")
@@ -129,7 +130,7 @@ func undoNode(ctx context.Context, log io.Writer, f install.NodeFiles, ifOther, 
 			return ctx.Err()
 		}
 	}
-	if dataPath && f.Mode == install.ModeChained && ctx.Err() == nil { // With --stay, no time is left.
+	if dataPath && f.Mode == options.ModeChained && ctx.Err() == nil { // With --stay, no time is left.
 		if err := agent.DrainNode(ctx); ctx.Err() != nil {
 			return ctx.Err()
 		} else if err != nil {
@@ -160,7 +161,7 @@ func announceUninstall(ctx context.Context) error {
 
 func cleanNode(f install.NodeFiles, ifOther, dataPath bool) (remains string, err error) {
 	if ifOther && install.IsChained(f.ConfDir) {
-		f.Mode = install.ModeChained
+		f.Mode = options.ModeChained
 		ifOther = false
 	}
 	given := false

@@ -3,11 +3,12 @@ package installcmd
 import (
 	"context"
 
+	"github.com/spf13/cobra"
+
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/render"
 	"causeway/k8s/install"
-
-	"github.com/spf13/cobra"
+	"causeway/k8s/install/options"
 )
 
 // NewCleanNodesCommand returns the command of the Helm chart's post-delete hook.
@@ -41,7 +42,7 @@ helm uninstall. To do the same later, run clustermesh uninstall.`,
 
 // cleanLeftovers is "uninstall" for an installation that has left no options.
 func cleanLeftovers(
-	ctx context.Context, e *cli.Env, c *install.Cluster, o install.Options, yes, purge bool, report func(install.Step),
+	ctx context.Context, e *cli.Env, c *install.Cluster, o options.Options, yes, purge bool, report func(install.Step),
 ) error {
 	what := "Clean its nodes"
 	if purge {

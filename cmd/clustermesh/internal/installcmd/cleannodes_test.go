@@ -11,6 +11,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"causeway/k8s/install"
+	"causeway/k8s/install/options"
 )
 
 func TestPurgeWithoutOptionsDeletesKeys(t *testing.T) {
@@ -36,7 +37,7 @@ func TestPurgeWithoutOptionsDeletesKeys(t *testing.T) {
 
 	for _, purge := range []bool{false, true} {
 		applied.Store("")
-		o := install.Options{Namespace: "mesh", Image: "example.com/causeway:v1"}
+		o := options.Options{Namespace: "mesh", Image: "example.com/causeway:v1"}
 		err := cleanLeftovers(t.Context(), nil, c, o, true, purge, func(install.Step) {})
 
 		set := applied.Load().(string)

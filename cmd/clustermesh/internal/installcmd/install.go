@@ -17,6 +17,7 @@ import (
 	"causeway/internal/validate"
 	"causeway/internal/version"
 	"causeway/k8s/install"
+	"causeway/k8s/install/options"
 )
 
 // installFlags are an installation's options on the command line.
@@ -30,7 +31,7 @@ type installFlags struct {
 	skipVirtual             bool
 	timeout                 time.Duration
 	f                       render.Format
-	installed               install.Options // the options before an upgrade
+	installed               options.Options // the options before an upgrade
 }
 
 // installer implements install and upgrade, and reports the steps of any command
@@ -261,7 +262,7 @@ func (ins installer) reportImage(i *installFlags, image string, chosen bool) {
 // flags and the settings detected in the cluster.
 func (i *installFlags) options(
 	ins installer, cmd *cobra.Command, c *install.Cluster, upgrade bool,
-) (*install.Options, error) {
+) (*options.Options, error) {
 	o, err := c.Installed(cmd.Context(), i.kube.Namespace)
 	isNew := false
 	switch {
@@ -269,9 +270,9 @@ func (i *installFlags) options(
 		return nil, err
 	case errors.Is(err, install.ErrNotInstalled) && !upgrade:
 		isNew = true
-		o = &install.Options{
+		o = &options.Options{
 			ClusterName: i.kube.ClusterName(), Namespace: i.kube.Namespace, Image: defaultImage(),
-			Etcd: install.Etcd{Token: install.NewStoreToken()}, NodeCredentials: true,
+			Etcd: options.Etcd{Token: install.NewStoreToken()}, NodeCredentials: true,
 		}
 	case err != nil:
 		return nil, err
@@ -333,7 +334,7 @@ func (ins installer) reportSteps(f render.Format, dry bool) func(install.Step) {
 func NewUninstallCommand(e *cli.Env) *cobra.Command {
 	k := cli.KubeFlags{}
 	var yes, purge bool
-	var nodes install.Options // the flags for cleaning nodes
+	var nodes options.Options // the flags for cleaning nodes
 	f := render.FormatTable
 	cmd := &cobra.Command{
 		Use:   "uninstall",
@@ -375,7 +376,7 @@ listed. Run the command again to clean them, or to clean up after a Helm release
 			o.CNI.ConfDir = cmp.Or(nodes.CNI.ConfDir, o.CNI.ConfDir)
 			if !yes {
 				what := "Its pods keep the primary CNI plugin's network but lose access to other clusters."
-				if o.Mode == install.ModeCNI {
+				if o.Mode == options.ModeCNI {
 					what = "New pods will not start until another CNI plugin is installed."
 				}
 				if purge {

@@ -15,7 +15,7 @@ import (
 
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/internal/installopt"
-	"causeway/k8s/install"
+	"causeway/k8s/install/options"
 	"causeway/observe/flow"
 )
 
@@ -26,7 +26,7 @@ type optionFlags map[string]any
 // its field's.
 func addOptionFlags(flags *pflag.FlagSet) optionFlags {
 	values := optionFlags{}
-	blank := new(install.Options)
+	blank := new(options.Options)
 	for _, o := range installopt.All {
 		if o.Flag == "" || o.Stored == installopt.NotStored {
 			continue
@@ -83,7 +83,7 @@ func addOptionCompletions(cmd *cobra.Command) {
 // apply changes the options whose flags were given, and keeps the others. A
 // feature precedes its settings in the table, so disabling it clears the stored
 // ones, and Options.Check then rejects the given ones.
-func (values optionFlags) apply(flags *pflag.FlagSet, o *install.Options) error {
+func (values optionFlags) apply(flags *pflag.FlagSet, o *options.Options) error {
 	for _, option := range installopt.All {
 		if values[option.Flag] == nil || !flags.Changed(option.Flag) {
 			continue
@@ -110,13 +110,13 @@ func (values optionFlags) apply(flags *pflag.FlagSet, o *install.Options) error 
 
 // parseOption converts a flag's value for its field, and clears the stored
 // settings that the value makes obsolete.
-func parseOption(option installopt.Option, value any, o *install.Options) (any, error) {
+func parseOption(option installopt.Option, value any, o *options.Options) (any, error) {
 	text, _ := value.(string)
 	switch option.Flag {
 	case "agent-update-strategy":
-		return install.ParseUpdateStrategy(text), nil
+		return options.ParseUpdateStrategy(text), nil
 	case "api-server":
-		o.APIServer = install.ParseAPIServer(text)
+		o.APIServer = options.ParseAPIServer(text)
 		return o.APIServer.Host, nil
 	case "controller-replicas":
 		if value == uint16(0) {
@@ -126,18 +126,18 @@ func parseOption(option installopt.Option, value any, o *install.Options) (any, 
 		return canonicalDomain(text), nil
 	case "global-dns-mode":
 		value = strings.ToLower(text)
-		if value == install.GlobalDNSNodes {
+		if value == options.GlobalDNSNodes {
 			o.GlobalDNS.Port = 0
 			o.GlobalDNS.Annotations = nil
 		}
 	case "transit":
 		switch strings.ToLower(text) {
 		case "loadbalancer":
-			return install.TransitLoadBalancer, nil
+			return options.TransitLoadBalancer, nil
 		case "nodeport":
-			return install.TransitNodePort, nil
+			return options.TransitNodePort, nil
 		case "off":
-			o.Transit = install.Transit{TransitProxy: o.Transit.TransitProxy}
+			o.Transit = options.Transit{TransitProxy: o.Transit.TransitProxy}
 			return "", nil
 		}
 		return nil, errors.New("want loadbalancer, nodeport or off")
@@ -156,7 +156,7 @@ func parseList(option installopt.Option, items []string, field any) (any, error)
 	if option.Repeatable || option.Flag == "global-dns-zone" { // An empty argument removes all items.
 		items = slices.DeleteFunc(slices.Clone(items), func(item string) bool { return item == "" })
 	}
-	var w install.Workload
+	var w options.Workload
 	switch {
 	case option.Flag == "global-dns-zone":
 		return parseEach(items, func(zone string) (string, error) { return canonicalDomain(zone), nil })
@@ -169,7 +169,7 @@ func parseList(option installopt.Option, items []string, field any) (any, error)
 	}
 	switch field.(type) {
 	case map[string]string:
-		return install.ParsePairs(items)
+		return options.ParsePairs(items)
 	case []uint16:
 		return parseEach(items, func(text string) (uint16, error) {
 			port, err := strconv.ParseUint(text, 10, 16)

@@ -8,7 +8,7 @@ import (
 
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/internal/installopt"
-	"causeway/k8s/install"
+	"causeway/k8s/install/options"
 )
 
 // Flags reach their fields by reflection, so the compiler cannot check the types.
@@ -21,7 +21,7 @@ func TestEveryFlagSetsItsOption(t *testing.T) {
 		}
 		if !slices.ContainsFunc(samples, func(text string) bool {
 			flags := new(pflag.FlagSet)
-			o := new(install.Options)
+			o := new(options.Options)
 			values := addOptionFlags(flags)
 			return flags.Set(f.Name, text) == nil && values.apply(flags, o) == nil && option.IsSet(o)
 		}) {

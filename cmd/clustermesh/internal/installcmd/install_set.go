@@ -17,7 +17,7 @@ import (
 	"causeway/internal/installopt"
 	"causeway/internal/spelling"
 	"causeway/internal/upgrade"
-	"causeway/k8s/install"
+	"causeway/k8s/install/options"
 )
 
 // This file implements --set. A scalar or a plain list becomes its flag, and so
@@ -69,7 +69,7 @@ func parseSet(flags *pflag.FlagSet, args []string) (setValues, error) {
 	}
 
 	// A value of the wrong type fails before any cluster is contacted.
-	return values, values.merge(&install.Options{APIServer: install.ParseAPIServer("host:443")})
+	return values, values.merge(&options.Options{APIServer: options.ParseAPIServer("host:443")})
 }
 
 // collect adds the values below a section, and rejects unknown keys.
@@ -127,7 +127,7 @@ func completeValues(*cobra.Command, []string, string) (words []cobra.Completion,
 // isObject reports whether a value is an object or a list of objects, which its
 // flag spells in another way.
 func isObject(option installopt.Option) bool {
-	t := option.In(new(install.Options)).Type()
+	t := option.In(new(options.Options)).Type()
 	if t.Kind() == reflect.Slice {
 		t = t.Elem()
 	}
@@ -199,7 +199,7 @@ func listItems(value any) (items []string, _ error) {
 }
 
 // merge applies the values that parseSet has returned.
-func (values setValues) merge(o *install.Options) error {
+func (values setValues) merge(o *options.Options) error {
 	for _, option := range installopt.All {
 		value, given := values[option.Value]
 		if !given || !isObject(option) {
@@ -212,7 +212,7 @@ func (values setValues) merge(o *install.Options) error {
 	return values.mergeAPIServer(o)
 }
 
-func (values setValues) mergeAPIServer(o *install.Options) error {
+func (values setValues) mergeAPIServer(o *options.Options) error {
 	newHost, hasHost := values[apiServerHost]
 	newPort, hasPort := values[apiServerPort]
 	if !hasHost && !hasPort {
@@ -230,11 +230,11 @@ func (values setValues) mergeAPIServer(o *install.Options) error {
 
 	switch {
 	case host != "":
-		o.APIServer = install.APIServer{Host: host, Port: cmp.Or(port, fmt.Sprint(installopt.ByValue(apiServerPort).Chart))}
+		o.APIServer = options.APIServer{Host: host, Port: cmp.Or(port, fmt.Sprint(installopt.ByValue(apiServerPort).Chart))}
 	case newPort != nil || (newHost != nil && newHost != ""):
 		return cli.UsageError("--set %s: want a DNS name or an IP", apiServerHost)
 	default:
-		o.APIServer = install.APIServer{}
+		o.APIServer = options.APIServer{}
 	}
 	return nil
 }

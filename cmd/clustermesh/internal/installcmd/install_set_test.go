@@ -9,12 +9,12 @@ import (
 
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/internal/installopt"
-	"causeway/k8s/install"
+	"causeway/k8s/install/options"
 )
 
 // storedAfter returns, as JSON, the options that command lines leave one after the other.
 func storedAfter(lines ...string) (string, error) {
-	o := new(install.Options)
+	o := new(options.Options)
 	for _, line := range lines {
 		cmd := new(cobra.Command)
 		i := new(installFlags)

@@ -6,14 +6,15 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/spf13/cobra"
+
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/render"
 	"causeway/internal/version"
 	"causeway/k8s/install"
+	"causeway/k8s/install/options"
 	"causeway/k8s/rollback"
 	"causeway/observe/api"
-
-	"github.com/spf13/cobra"
 )
 
 type rollbackFlags struct {
@@ -155,7 +156,7 @@ func (r *rollbackFlags) askAgent(ctx context.Context) ([]api.Service, []api.Peer
 }
 
 // findTarget sets the plan's image, and a Helm release's revision.
-func (r *rollbackFlags) findTarget(ctx context.Context, c *install.Cluster, o *install.Options, p *rollbackPlan) (err error) {
+func (r *rollbackFlags) findTarget(ctx context.Context, c *install.Cluster, o *options.Options, p *rollbackPlan) (err error) {
 	if o.Release != "" {
 		return helmRelease{r.kube, o.Release}.plan(ctx, p)
 	}
@@ -169,7 +170,7 @@ func (r *rollbackFlags) findTarget(ctx context.Context, c *install.Cluster, o *i
 }
 
 // preflight returns the version to record for the image.
-func (r *rollbackFlags) preflight(ctx context.Context, c *install.Cluster, o install.Options) (string, error) {
+func (r *rollbackFlags) preflight(ctx context.Context, c *install.Cluster, o options.Options) (string, error) {
 	if !r.check && r.image != "" {
 		return install.UnknownVersion, nil // A later rollback must not return to a mistyped image.
 	}
@@ -184,7 +185,7 @@ func (r *rollbackFlags) preflight(ctx context.Context, c *install.Cluster, o ins
 }
 
 func (r *rollbackFlags) apply(
-	ctx context.Context, c *install.Cluster, o install.Options, revision int, imageVersion string, report func(install.Step),
+	ctx context.Context, c *install.Cluster, o options.Options, revision int, imageVersion string, report func(install.Step),
 ) (err error) {
 	if o.Release != "" {
 		err = helmRelease{r.kube, o.Release}.rollBack(ctx, revision, r.timeout, report)

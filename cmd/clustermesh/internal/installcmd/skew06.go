@@ -7,12 +7,13 @@ import (
 	"causeway/cmd/clustermesh/internal/render"
 	"causeway/internal/version"
 	"causeway/k8s/install"
+	"causeway/k8s/install/options"
 	"causeway/observe/api"
 )
 
 // reportClosures names what an upgrade from the previous version will close. It rejects one
 // that would fail pods' probes.
-func (ins installer) reportClosures(ctx context.Context, c *install.Cluster, i *installFlags, o install.Options) error {
+func (ins installer) reportClosures(ctx context.Context, c *install.Cluster, i *installFlags, o options.Options) error {
 	mesh, meshErr := i.askMesh(ctx)
 	if !c.RunsPrevious(ctx, o.Namespace, mesh.Status) {
 		return nil

@@ -9,6 +9,7 @@ import (
 	"causeway/cmd/clustermesh/internal/render"
 	"causeway/internal/version"
 	"causeway/k8s/install"
+	"causeway/k8s/install/options"
 	"causeway/observe/api"
 )
 
@@ -41,7 +42,7 @@ func (i *installFlags) checkVersion(ctx context.Context, c *install.Cluster) err
 }
 
 // checkImage returns the image's version, or "" if no pod has run it.
-func (ins installer) checkImage(ctx context.Context, c *install.Cluster, i *installFlags, o install.Options) (string, error) {
+func (ins installer) checkImage(ctx context.Context, c *install.Cluster, i *installFlags, o options.Options) (string, error) {
 	check, err := c.CheckUpgradeImage(ctx, i.installed, o, min(i.timeout, imagePatience), ins.reportSteps(i.f, false))
 	if check.Warning != "" {
 		fmt.Fprintln(ins.Err, "warning:", render.Printable(check.Warning))

@@ -9,14 +9,14 @@ import (
 	"strings"
 	"time"
 
+	"github.com/spf13/cobra"
+	"golang.org/x/term"
+
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/render"
 	"causeway/internal/installopt"
-	"causeway/k8s/install"
+	"causeway/k8s/install/options"
 	"causeway/testbed"
-
-	"github.com/spf13/cobra"
-	"golang.org/x/term"
 )
 
 // NewTestbedCommand returns "clustermesh testbed" with its subcommands.
@@ -211,7 +211,7 @@ func printUp(p *render.Printer, bed *testbed.Bed, o testbed.Options) {
 		for _, c := range o.Clusters {
 			mode := ""
 			if o.NetworkFor(c).Chained() {
-				mode = " --mode " + install.ModeChained
+				mode = " --mode " + options.ModeChained
 			}
 			p.Printf("  clustermesh install --context %s%s%s\n", c, mode, members)
 		}

@@ -1,4 +1,4 @@
-package install
+package options
 
 import (
 	"cmp"
@@ -94,12 +94,12 @@ const (
 // IsZero keeps the disabled feature out of the stored options.
 func (g GlobalDNS) IsZero() bool { return len(g.Zones) == 0 }
 
-func (g GlobalDNS) balanced() bool { return len(g.Zones) > 0 && g.Mode != GlobalDNSNodes }
+func (g GlobalDNS) Balanced() bool { return len(g.Zones) > 0 && g.Mode != GlobalDNSNodes }
 
 // port returns the nodes' port, or 0.
 func (g GlobalDNS) port() int {
 	switch {
-	case g.balanced():
+	case g.Balanced():
 		return int(cmp.Or(g.Port, ports.GlobalDNS))
 	case len(g.Zones) > 0:
 		return 53

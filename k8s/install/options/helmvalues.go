@@ -1,4 +1,4 @@
-package install
+package options
 
 import (
 	"encoding/json"
@@ -50,15 +50,15 @@ func asText(value any) any {
 	return value
 }
 
-// A release is a Helm release's values, converted for the setup Job.
-type release struct {
+// A Release is a Helm release's values, converted for the setup Job.
+type Release struct {
 	Options
 	Planning
 }
 
-// parseRelease converts values, which the chart's schema has validated. Options
+// ParseRelease converts values, which the chart's schema has validated. Options
 // that the values leave to detection are zero.
-func parseRelease(name, namespace, values string) (r release, err error) {
+func ParseRelease(name, namespace, values string) (r Release, err error) {
 	t, err := jsontree.Parse(upgrade.InstallOptions([]byte(values)))
 	if err != nil {
 		return r, fmt.Errorf("the release's values: %w", err)
@@ -70,7 +70,7 @@ func parseRelease(name, namespace, values string) (r release, err error) {
 		t.Take("routeByAddress")
 	}
 	for _, o := range installopt.All {
-		t.Set(o.Value, coerce(t.Take(o.Value), valueType(o)))
+		t.Set(o.Value, coerce(t.Take(o.Value), ValueType(o)))
 	}
 	if err := json.Unmarshal([]byte(jsontree.Text(t)), &r.Values); err != nil {
 		return r, fmt.Errorf("the release's values: %w", err)
@@ -78,10 +78,10 @@ func parseRelease(name, namespace, values string) (r release, err error) {
 
 	r.SkipChecks = r.Setup.Check != nil && !*r.Setup.Check
 	r.SkipVirtual = r.Setup.SkipVirtualNodes
-	setDefault(&r.APIServer.Port, "443")
+	SetDefault(&r.APIServer.Port, "443")
 	r.Release = name
 	r.Namespace = namespace
-	setDefault(&r.Etcd.Token, name)
+	SetDefault(&r.Etcd.Token, name)
 	r.dropUnusedSettings()
 	return r, nil
 }
@@ -95,7 +95,7 @@ func (o *Options) dropUnusedSettings() {
 	if o.APIServer.Host == "" {
 		o.APIServer = APIServer{}
 	}
-	if g := &o.GlobalDNS; !g.balanced() {
+	if g := &o.GlobalDNS; !g.Balanced() {
 		g.Port = 0
 		g.Annotations = nil
 	}
@@ -122,5 +122,5 @@ func (o *Options) HelmValues() ([]byte, error) {
 	return yaml.Marshal(t)
 }
 
-// valueType returns the Go type of an option's field.
-func valueType(o installopt.Option) reflect.Type { return o.In(new(Values)).Type() }
+// ValueType returns the Go type of an option's field.
+func ValueType(o installopt.Option) reflect.Type { return o.In(new(Values)).Type() }

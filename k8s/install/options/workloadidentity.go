@@ -1,4 +1,4 @@
-package install
+package options
 
 import (
 	"cmp"
@@ -102,8 +102,8 @@ func (w WorkloadIdentity) check(mode string) error {
 	return nil
 }
 
-// csiDriver returns the name of the volume's driver, or "" if there is none.
-func (w WorkloadIdentity) csiDriver() string {
+// DriverName returns the name of the volume's driver, or "" if there is none.
+func (w WorkloadIdentity) DriverName() string {
 	if !w.Enabled || w.CSIDriver == svid.NoCSIDriver {
 		return ""
 	}

@@ -1,8 +1,8 @@
-// Package install installs Causeway in a Kubernetes cluster and uninstalls it.
+// Package options declares the options of an installation, validates them, and converts them to
+// and from Helm values and their stored form. It does no I/O.
 //
 // An option is a field of [Values], with markers that deploy/optiontable reads.
-// The objects come from the templates of the Helm chart in deploy/helm.
-package install
+package options
 
 import (
 	"errors"
@@ -33,12 +33,12 @@ type Options struct {
 	// Release names the Helm release that manages the installation, if one does.
 	Release string
 
-	// growsStore means that Etcd.Members is 1 only because the cluster was small. The controller
+	// GrowsStore means that Etcd.Members is 1 only because the cluster was small. The controller
 	// then chooses the number.
-	growsStore bool
-	// rollsBack means that the objects are for the previous version.
-	rollsBack bool
-	previous  previousInstall
+	GrowsStore bool `json:"-"`
+	// RollsBack means that the objects are for the previous version.
+	RollsBack bool            `json:"-"`
+	Previous  previousInstall `json:"-"`
 }
 
 // Networking modes.
@@ -58,34 +58,34 @@ const (
 
 // SetDefaults applies defaults to unset options.
 func (o *Options) SetDefaults() {
-	setDefault(&o.Namespace, naming.DefaultNamespace)
-	setDefault(&o.Image, installopt.DefaultImage)
-	setDefault(&o.Mode, ModeCNI)
+	SetDefault(&o.Namespace, naming.DefaultNamespace)
+	SetDefault(&o.Image, installopt.DefaultImage)
+	SetDefault(&o.Mode, ModeCNI)
 	if o.Mode == ModeChained {
-		setDefault(&o.Encryption, identity.EncryptInterCluster) // the primary plugin carries intra-cluster traffic
+		SetDefault(&o.Encryption, identity.EncryptInterCluster) // the primary plugin carries intra-cluster traffic
 	}
-	setDefault(&o.Encryption, identity.EncryptAll)
+	SetDefault(&o.Encryption, identity.EncryptAll)
 	if o.BigTCP == api.BigTCPOff {
 		o.BigTCP = "" // Naming the default must not restart the agents.
 	}
 	if o.Routing == api.RoutingTunnel {
 		o.Routing = ""
 	}
-	setDefault(&o.Etcd.Members, installopt.DefaultMembers)
-	setDefault(&o.Etcd.StorageSize, installopt.DefaultStorage)
+	SetDefault(&o.Etcd.Members, installopt.DefaultMembers)
+	SetDefault(&o.Etcd.StorageSize, installopt.DefaultStorage)
 }
 
-func setDefault[T comparable](field *T, value T) {
+func SetDefault[T comparable](field *T, value T) {
 	var zero T
 	if *field == zero {
 		*field = value
 	}
 }
 
-// tokenPattern also matches release names, the chart's default for the token.
-const tokenPattern = `[A-Za-z0-9][A-Za-z0-9._-]{0,63}`
+// TokenPattern also matches release names, the chart's default for the token.
+const TokenPattern = `[A-Za-z0-9][A-Za-z0-9._-]{0,63}`
 
-func matches(pattern, text string) bool {
+func Matches(pattern, text string) bool {
 	return regexp.MustCompile("^(" + pattern + ")$").MatchString(text)
 }
 
@@ -126,7 +126,7 @@ func (o *Options) Check() error {
 	if err := validate.Name("--namespace", o.Namespace); err != nil {
 		return err
 	}
-	if !matches(installopt.ImagePattern, o.Image) {
+	if !Matches(installopt.ImagePattern, o.Image) {
 		return fmt.Errorf("--image %q is not an image name, such as %s:v1", o.Image, installopt.DefaultImage)
 	}
 	if o.Mode != ModeCNI && o.Mode != ModeChained {
@@ -234,11 +234,11 @@ func (o *Options) Check() error {
 			"the data is either on the nodes' disks or in volumes of a class")
 	}
 	for _, d := range [][2]string{{"--cni-bin-dir", o.CNI.BinDir}, {"--cni-conf-dir", o.CNI.ConfDir}} {
-		if d[1] != "" && !matches(installopt.DirPattern, d[1]) {
+		if d[1] != "" && !Matches(installopt.DirPattern, d[1]) {
 			return fmt.Errorf("%s %q: want the path of a directory on nodes, such as %s", d[0], d[1], DefaultCNIBinDir)
 		}
 	}
-	if !matches(tokenPattern, o.Etcd.Token) && o.Release == "" { // The chart's schema has its own rule.
+	if !Matches(TokenPattern, o.Etcd.Token) && o.Release == "" { // The chart's schema has its own rule.
 		return fmt.Errorf("the etcd token %q is not up to 64 letters, digits and hyphens", o.Etcd.Token)
 	}
 	return nil
@@ -258,15 +258,15 @@ func (o *Options) CheckChange(wanted *Options) error {
 			return errFixed(f.Flag, has, wants, f.Fixed)
 		}
 	}
-	if size, err := resource.ParseQuantity(wanted.Etcd.StorageSize); err == nil && isLarger(o.Etcd.StorageSize, size) {
+	if size, err := resource.ParseQuantity(wanted.Etcd.StorageSize); err == nil && IsLarger(o.Etcd.StorageSize, size) {
 		return fmt.Errorf("--etcd-storage-size: cannot change the installed value %q to %q: volumes cannot shrink",
 			o.Etcd.StorageSize, wanted.Etcd.StorageSize)
 	}
 	return nil
 }
 
-// hasNodeAPI reports whether a feature needs agents to call the controller.
-func (o *Options) hasNodeAPI() bool {
+// HasNodeAPI reports whether a feature needs agents to call the controller.
+func (o *Options) HasNodeAPI() bool {
 	return o.NodeCredentials || o.WorkloadIdentity.Enabled || o.TLSInspection.Enabled
 }
 
@@ -275,12 +275,12 @@ func errFixed(flag, has, wants, why string) error {
 		"uninstall with --purge first, which disconnects all other clusters", flag, has, wants, why)
 }
 
-// encryptsPods reports whether agents encrypt a primary CNI plugin's traffic.
-func (o *Options) encryptsPods() bool {
+// EncryptsPods reports whether agents encrypt a primary CNI plugin's traffic.
+func (o *Options) EncryptsPods() bool {
 	return o.Mode == ModeChained && o.Encryption == identity.EncryptAll
 }
 
-func isLarger(size string, than resource.Quantity) bool {
+func IsLarger(size string, than resource.Quantity) bool {
 	q, err := resource.ParseQuantity(size)
 	return err == nil && q.Cmp(than) > 0
 }

@@ -1,4 +1,4 @@
-package install
+package options
 
 import (
 	"encoding/json"
@@ -129,7 +129,7 @@ func (s *SecretNames) UnmarshalJSON(text []byte) error {
 	return nil
 }
 
-func (o *Options) nodePools() nodecidrs.Pools {
+func (o *Options) NodePools() nodecidrs.Pools {
 	n := o.NodeCIDRs
 	return nodecidrs.Pools{CIDRs: o.PodCIDRs, MaskSizeIPv4: n.MaskSizeIPv4, MaskSizeIPv6: n.MaskSizeIPv6}
 }
@@ -143,5 +143,5 @@ func validateNodeCIDRs(o *Options) error {
 	case o.Mode != ModeCNI:
 		return fmt.Errorf("--allocate-node-cidrs requires --mode %s: otherwise another plugin assigns the pods' IPs", ModeCNI)
 	}
-	return o.nodePools().Check()
+	return o.NodePools().Check()
 }

@@ -1,4 +1,4 @@
-package install
+package options
 
 import (
 	"cmp"
@@ -133,25 +133,25 @@ func (p Ports) WithDefaults() Ports {
 		p.WireGuard = []uint16{ports.WireGuard, ports.WireGuard2}
 	}
 	for _, o := range p.Options() {
-		setDefault(o.Port, o.Default)
+		SetDefault(o.Port, o.Default)
 	}
 	return p
 }
 
-// A listener is a port that an installation uses on nodes.
-type listener struct {
-	flag string
-	port int
-	udp  bool
+// A Listener is a port that an installation uses on nodes.
+type Listener struct {
+	Flag string
+	Port int
+	UDP  bool
 }
 
-func (o *Options) listeners() []listener {
+func (o *Options) Listeners() []Listener {
 	chosen := o.Ports.WithDefaults()
 	metrics := uint16(ports.Metrics)
 	if o.Metrics.Port != nil {
 		metrics = *o.Metrics.Port
 	}
-	all := []listener{
+	all := []Listener{
 		{"--vxlan-port", int(cmp.Or(o.VXLANPort, ports.VXLAN)), true}, {"--metrics-port", int(metrics), false},
 		{"--hubble-port", o.Hubble.port(), false}, {"--hubble-loopback-port", o.Hubble.LoopbackPort, false},
 		{"--ui-agent-port", o.UI.agentPort(), false}, {"--oidc-port", o.WorkloadIdentity.JWT.port(), false},
@@ -159,12 +159,12 @@ func (o *Options) listeners() []listener {
 		{"--global-dns-port", o.GlobalDNS.port(), true},
 	}
 	for _, port := range chosen.WireGuard {
-		all = append(all, listener{"--wireguard-ports", int(port), true})
+		all = append(all, Listener{"--wireguard-ports", int(port), true})
 	}
 	for _, p := range chosen.Options() {
-		all = append(all, listener{"--" + p.Flag, int(*p.Port), p.udp})
+		all = append(all, Listener{"--" + p.Flag, int(*p.Port), p.udp})
 	}
-	return slices.DeleteFunc(all, func(l listener) bool { return l.port == 0 })
+	return slices.DeleteFunc(all, func(l Listener) bool { return l.Port == 0 })
 }
 
 func (o *Options) checkListeners() error {
@@ -172,11 +172,11 @@ func (o *Options) checkListeners() error {
 		return errors.New("--wireguard-ports: want two different ports, such as 51881,51882")
 	}
 	users := map[int]string{ports.PolicyProxy: "the policy proxy"}
-	for _, l := range slices.Backward(o.listeners()) {
-		if other, taken := users[l.port]; taken {
-			return fmt.Errorf("%s %d is already in use for %s: choose another port", l.flag, l.port, other)
+	for _, l := range slices.Backward(o.Listeners()) {
+		if other, taken := users[l.Port]; taken {
+			return fmt.Errorf("%s %d is already in use for %s: choose another port", l.Flag, l.Port, other)
 		}
-		users[l.port] = l.flag
+		users[l.Port] = l.Flag
 	}
 	return nil
 }

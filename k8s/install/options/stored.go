@@ -1,4 +1,4 @@
-package install
+package options
 
 import (
 	"fmt"
@@ -13,19 +13,19 @@ import (
 	"causeway/k8s/install/internal/naming"
 )
 
-// optionsKey in the ConfigMap naming.Options has the options.
-const optionsKey = "options.yaml"
+// StoredKey in the ConfigMap naming.Options has the options.
+const StoredKey = "options.yaml"
 
-// optionsObject returns the ConfigMap naming.Options.
-func (o *Options) optionsObject() (*corev1.ConfigMap, error) {
+// ConfigMap returns the ConfigMap naming.Options.
+func (o *Options) ConfigMap() (*corev1.ConfigMap, error) {
 	stored, err := o.storedYAML()
 	if err != nil {
 		return nil, fmt.Errorf("install: options: %w", err)
 	}
 
-	data := map[string]string{optionsKey: string(stored)}
-	if o.growsStore {
-		data[growsKey] = "true"
+	data := map[string]string{StoredKey: string(stored)}
+	if o.GrowsStore {
+		data[GrowsKey] = "true"
 	}
 	o.storePrevious(data)
 	return &corev1.ConfigMap{ObjectMeta: naming.ObjectMeta(o.Namespace, naming.Options, ""), Data: data}, nil
@@ -72,10 +72,10 @@ func (o *Options) storedYAML() ([]byte, error) {
 	return yaml.Marshal(t)
 }
 
-// parseStored returns the options in the ConfigMap naming.Options, of any release. unmarshal is
+// ParseStored returns the options in the ConfigMap naming.Options, of any release. unmarshal is
 // yaml.UnmarshalStrict to reject unknown options, or else yaml.Unmarshal.
-func parseStored(stored *corev1.ConfigMap, unmarshal func([]byte, any, ...yaml.JSONOpt) error) (*Options, error) {
-	text := upgrade.InstallOptions([]byte(stored.Data[optionsKey]))
+func ParseStored(stored *corev1.ConfigMap, unmarshal func([]byte, any, ...yaml.JSONOpt) error) (*Options, error) {
+	text := upgrade.InstallOptions([]byte(stored.Data[StoredKey]))
 	var own storedFields
 	if err := yaml.Unmarshal(text, &own); err != nil {
 		return nil, err
@@ -94,7 +94,7 @@ func parseStored(stored *corev1.ConfigMap, unmarshal func([]byte, any, ...yaml.J
 		}
 	}
 
-	o := &Options{Namespace: own.Namespace, Release: own.Release, previous: readPreviousInstall(stored)}
+	o := &Options{Namespace: own.Namespace, Release: own.Release, Previous: readPreviousInstall(stored)}
 	if err := unmarshal([]byte(jsontree.Text(t)), &o.Values); err != nil {
 		return nil, err
 	}
@@ -103,5 +103,5 @@ func parseStored(stored *corev1.ConfigMap, unmarshal func([]byte, any, ...yaml.J
 	return o, nil
 }
 
-// growsKey in the ConfigMap OptionsName holds Options.growsStore.
-const growsKey = "etcd-grows"
+// GrowsKey in the ConfigMap naming.Options holds Options.GrowsStore.
+const GrowsKey = "etcd-grows"

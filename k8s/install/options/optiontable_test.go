@@ -1,4 +1,4 @@
-package install
+package options_test
 
 import (
 	"reflect"
@@ -6,17 +6,19 @@ import (
 
 	"causeway/internal/installopt"
 	"causeway/internal/ports"
+	"causeway/k8s/install/internal/sample"
+	"causeway/k8s/install/options"
 )
 
 // Users build their firewalls from the table of ports.
 func TestEveryListenerIsInThePortTable(t *testing.T) {
-	o := testOptions()
+	o := sample.Minimal()
 	o.Hubble.Service = true
 	o.UI.Enabled = true
 	o.GlobalDNS.Zones = []string{"example.com"}
 	o.WorkloadIdentity.JWT.Issuer = "https://example.com"
-	for _, l := range o.listeners() {
-		if p := ports.Lookup(uint16(l.port)); "--"+p.Flag != l.flag || p.UDP() != l.udp {
+	for _, l := range o.Listeners() {
+		if p := ports.Lookup(uint16(l.Port)); "--"+p.Flag != l.Flag || p.UDP() != l.UDP {
 			t.Errorf("%+v: internal/ports has %+v", l, p)
 		}
 	}
@@ -30,7 +32,7 @@ func TestOptionsAreDeclaredConsistently(t *testing.T) {
 		}
 		flags[o.Flag] = true
 
-		if o.Flag != "" && valueType(o).Kind() == reflect.Bool && o.Default == nil {
+		if o.Flag != "" && options.ValueType(o).Kind() == reflect.Bool && o.Default == nil {
 			t.Errorf("--%s is boolean, so it needs +default", o.Flag)
 		}
 	}

@@ -1,4 +1,4 @@
-package install
+package options
 
 import (
 	corev1 "k8s.io/api/core/v1"
@@ -18,33 +18,33 @@ const (
 
 // previousInstall is what the ConfigMap naming.Options tells about 0.6.0. It is zero for a new installation.
 type previousInstall struct {
-	// isCurrent means that 0.6.0 has written the ConfigMap last.
-	isCurrent bool
-	// showedPodIPs means that its option masqueradePeers was off.
-	showedPodIPs bool
+	// IsCurrent means that 0.6.0 has written the ConfigMap last.
+	IsCurrent bool
+	// ShowedPodIPs means that its option masqueradePeers was off.
+	ShowedPodIPs bool
 }
 
 func readPreviousInstall(stored *corev1.ConfigMap) previousInstall {
 	if ips, found := stored.Data[peerIPsKey]; found {
-		return previousInstall{showedPodIPs: ips == peerIPsOfPod}
+		return previousInstall{ShowedPodIPs: ips == peerIPsOfPod}
 	}
 
 	var options struct{ MasqueradePeers bool }
-	_ = yaml.Unmarshal([]byte(stored.Data[optionsKey]), &options) // The caller reports invalid options.
-	return previousInstall{isCurrent: true, showedPodIPs: !options.MasqueradePeers}
+	_ = yaml.Unmarshal([]byte(stored.Data[StoredKey]), &options) // The caller reports invalid options.
+	return previousInstall{IsCurrent: true, ShowedPodIPs: !options.MasqueradePeers}
 }
 
 // storePrevious adds to the data of the ConfigMap naming.Options. A rollback leaves it as 0.6.0 writes it.
 func (o *Options) storePrevious(data map[string]string) {
 	switch {
-	case !o.rollsBack && o.previous.showedPodIPs:
+	case !o.RollsBack && o.Previous.ShowedPodIPs:
 		data[peerIPsKey] = peerIPsOfPod
-	case !o.rollsBack:
+	case !o.RollsBack:
 		data[peerIPsKey] = peerIPsOfNode
-	case !o.previous.showedPodIPs:
-		data[optionsKey] += "masqueradePeers: true\n"
+	case !o.Previous.ShowedPodIPs:
+		data[StoredKey] += "masqueradePeers: true\n"
 	}
 }
 
-// masqueradesPeers reports whether the objects are for a rollback that needs the option.
-func (o *Options) masqueradesPeers() bool { return o.rollsBack && !o.previous.showedPodIPs }
+// MasqueradesPeers reports whether the objects are for a rollback that needs the option.
+func (o *Options) MasqueradesPeers() bool { return o.RollsBack && !o.Previous.ShowedPodIPs }

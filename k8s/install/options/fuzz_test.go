@@ -1,4 +1,4 @@
-package install
+package options_test
 
 import (
 	"maps"
@@ -7,15 +7,17 @@ import (
 
 	"causeway/internal/dev/testenv/fuzzdoc"
 	"causeway/k8s/install/internal/jsontree"
+	"causeway/k8s/install/internal/sample"
+	"causeway/k8s/install/options"
 )
 
 func FuzzHelmValues(f *testing.F) {
-	o := testOptions()
+	o := sample.Minimal()
 	values, err := o.HelmValues()
 	if err != nil {
 		f.Fatal(err)
 	}
-	defaults, err := os.ReadFile("../../deploy/helm/causeway/values.yaml")
+	defaults, err := os.ReadFile("../../../deploy/helm/causeway/values.yaml")
 	if err != nil {
 		f.Fatal(err)
 	}
@@ -23,7 +25,7 @@ func FuzzHelmValues(f *testing.F) {
 	own, _ := jsontree.Parse(values)
 	maps.Copy(all, own)
 	fuzzdoc.Run(f, []string{string(values), jsontree.Text(all)}, func(t *testing.T, text []byte) {
-		r, err := parseRelease("causeway", "causeway-system", string(text))
+		r, err := options.ParseRelease("causeway", "causeway-system", string(text))
 		if err != nil || r.Options.Check() != nil {
 			return
 		}
@@ -31,7 +33,7 @@ func FuzzHelmValues(f *testing.F) {
 		if err != nil {
 			return
 		} // YAML has no form for some control characters.
-		if r, err = parseRelease("causeway", "causeway-system", string(values)); err == nil {
+		if r, err = options.ParseRelease("causeway", "causeway-system", string(values)); err == nil {
 			err = r.Options.Check()
 		}
 		if err != nil {

@@ -1,4 +1,4 @@
-package install
+package options
 
 import (
 	"cmp"
@@ -91,7 +91,7 @@ type uiSetting struct {
 
 func (u UI) settings() (all []uiSetting) {
 	for _, o := range installopt.All {
-		if value, ok := strings.CutPrefix(o.Value, "ui."); ok && valueType(o).Kind() == reflect.String {
+		if value, ok := strings.CutPrefix(o.Value, "ui."); ok && ValueType(o).Kind() == reflect.String {
 			pattern := o.Schema["pattern"].(string)
 			text := installopt.FieldAt(u, value).String()
 			all = append(all, uiSetting{value, strings.TrimPrefix(o.Flag, "ui-"), pattern, o.Want, text})
@@ -105,20 +105,20 @@ func (u UI) check() error {
 		return errors.New("the flags that start with --ui- require --ui")
 	}
 	for _, s := range u.settings() {
-		if !matches(s.pattern, s.text) {
+		if !Matches(s.pattern, s.text) {
 			return fmt.Errorf("--ui-%s %q: want %s", s.flag, s.text, s.want)
 		}
 	}
 	for _, proxy := range u.TrustedProxies {
 		_, notIP := netip.ParseAddr(proxy)
 		_, notCIDR := netip.ParsePrefix(proxy)
-		isName := matches(`([-a-z0-9]+\.)*[a-z][-a-z0-9]*\.?`, proxy)
-		if !matches(installopt.ProxyPattern, proxy) || (notIP != nil && notCIDR != nil && !isName) {
+		isName := Matches(`([-a-z0-9]+\.)*[a-z][-a-z0-9]*\.?`, proxy)
+		if !Matches(installopt.ProxyPattern, proxy) || (notIP != nil && notCIDR != nil && !isName) {
 			return fmt.Errorf("--ui-trusted-proxies %q: want an IP, a CIDR or a DNS name that only the proxy has", proxy)
 		}
 	}
 	for _, namespace := range u.AllowNamespaces {
-		if !matches(installopt.LabelPattern, namespace) {
+		if !Matches(installopt.LabelPattern, namespace) {
 			return fmt.Errorf("--ui-allow-namespaces %q: want a namespace's name", namespace)
 		}
 	}

@@ -1,6 +1,6 @@
-package install
+package options
 
-// Planning controls [Cluster.Plan].
+// Planning says which options the installer may complete or reject when it plans a change.
 type Planning struct {
 	// SkipChecks accepts unsupported platforms, another cluster ID, CIDRs that the
 	// cluster contradicts, and changes that remove agents.

@@ -1,4 +1,4 @@
-package install
+package options
 
 // Limits sizes the agents for a large mesh. 0 selects the agent's default.
 type Limits struct {

@@ -1,4 +1,4 @@
-package install
+package options
 
 import (
 	"fmt"
@@ -17,7 +17,7 @@ func (o *Options) checkLoadBalancer() error {
 			return fmt.Errorf("--l3-interfaces is not supported with --mode %s, where the cluster's own load balancer "+
 				"serves them", ModeChained)
 		}
-		if !matches(installopt.InterfacePattern, name) {
+		if !Matches(installopt.InterfacePattern, name) {
 			return fmt.Errorf("--l3-interfaces %q: want the name of an interface, such as tailscale0", name)
 		}
 	}

@@ -1,4 +1,4 @@
-package install
+package options
 
 import (
 	"errors"
@@ -35,9 +35,9 @@ const (
 	IngressDedicated = "dedicated"
 )
 
-// hasRoutes reports whether the controller writes routes or addresses, which
+// HasRoutes reports whether the controller writes routes or addresses, which
 // outlive it until they are cleaned up.
-func (o *Options) hasRoutes() bool { return o.Gateway.Enabled || len(o.AddressPool) > 0 }
+func (o *Options) HasRoutes() bool { return o.Gateway.Enabled || len(o.AddressPool) > 0 }
 
 func (o *Options) checkGateway() error {
 	g := o.Gateway

@@ -1,4 +1,4 @@
-package install
+package options
 
 import (
 	"errors"
@@ -120,9 +120,9 @@ func (o *Options) Workloads() map[string]*Workload {
 	}
 }
 
-// admits reports whether the workload's own constraints let it run on a node,
+// Admits reports whether the workload's own constraints let it run on a node,
 // and returns the taints that it does not tolerate.
-func (w Workload) admits(n *corev1.Node) (selected bool, taints []corev1.Taint) {
+func (w Workload) Admits(n *corev1.Node) (selected bool, taints []corev1.Taint) {
 	for key, value := range w.NodeSelector {
 		if has, ok := n.Labels[key]; !ok || has != value {
 			return false, nil
@@ -161,7 +161,7 @@ func (o *Options) checkWorkloads() error {
 func (w *Workload) check() error {
 	for _, list := range []corev1.ResourceList{w.Resources.Requests, w.Resources.Limits} {
 		for name, amount := range list {
-			if !slices.Contains(resourceNames, name) || amount.Sign() < 0 {
+			if !slices.Contains(ResourceNames, name) || amount.Sign() < 0 {
 				return fmt.Errorf("resources %s=%s: want a positive amount of cpu, memory or ephemeral-storage",
 					name, &amount)
 			}
@@ -177,7 +177,7 @@ func (w *Workload) check() error {
 		if t.Key != "" || t.Operator != corev1.TolerationOpExists {
 			problems = append(problems, content.IsLabelKey(t.Key)...)
 		}
-		if !slices.Contains(taintEffects, t.Effect) {
+		if !slices.Contains(TaintEffects, t.Effect) {
 			problems = append(problems, "the effect must be NoSchedule, PreferNoSchedule or NoExecute")
 		}
 		if len(problems) > 0 {
@@ -191,8 +191,8 @@ func (w *Workload) check() error {
 }
 
 var (
-	resourceNames = []corev1.ResourceName{corev1.ResourceCPU, corev1.ResourceMemory, corev1.ResourceEphemeralStorage}
-	taintEffects  = []corev1.TaintEffect{
+	ResourceNames = []corev1.ResourceName{corev1.ResourceCPU, corev1.ResourceMemory, corev1.ResourceEphemeralStorage}
+	TaintEffects  = []corev1.TaintEffect{
 		"", corev1.TaintEffectNoSchedule, corev1.TaintEffectPreferNoSchedule, corev1.TaintEffectNoExecute,
 	}
 )
