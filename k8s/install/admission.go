@@ -6,32 +6,27 @@ import (
 	"slices"
 
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/internal/naming"
 	"causeway/k8s/newnodes"
 	"causeway/k8s/nodecidrs"
 )
 
-const (
-	admissionAPI = "admissionregistration.k8s.io/v1"
-	// admissionSince is the first Kubernetes with ValidatingAdmissionPolicy v1.
-	admissionSince = "1.30.0"
-)
-
 // isAdmission reports whether an object is an admission policy, or unsafe without one.
 func isAdmission(e kube.Entry) bool {
-	return e.GetAPIVersion() == admissionAPI ||
+	return e.GetAPIVersion() == naming.AdmissionAPI ||
 		slices.Contains([]string{newnodes.AgentBinding, networkConditionName, nodecidrs.Name}, e.GetName())
 }
 
 // supported removes the admission policy if the cluster is known to be too old
 // for it, and reports that.
 func (c *apiClient) supported(ctx context.Context, all []kube.Entry, report func(Step)) []kube.Entry {
-	if !c.OlderThan(ctx, admissionSince) {
+	if !c.OlderThan(ctx, naming.AdmissionSince) {
 		return all
 	}
 	report(Step{Object: "ValidatingAdmissionPolicy " + ReaderName, Did: Left, Text: fmt.Sprintf(
 		"warning: not installed, as it requires Kubernetes %s; "+
 			"without it, users with the ClusterRole %s can disrupt each other and fill the cluster's etcd, "+
 			"and agents cannot remove a node pool's startup taint or the condition NetworkUnavailable",
-		admissionSince, ReaderName)})
+		naming.AdmissionSince, ReaderName)})
 	return slices.DeleteFunc(all, isAdmission)
 }

@@ -5,15 +5,13 @@ import (
 	"fmt"
 	"maps"
 	"reflect"
-	"slices"
-	"strings"
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"causeway/k8s"
+	"causeway/k8s/install/internal/chart"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/options"
 )
@@ -52,7 +50,7 @@ func (c *Cluster) CheckAgentChange(
 func checkAgentsStay(nodes []corev1.Node, has, wanted options.Workload) error {
 	var lost []string
 	for _, n := range nodes {
-		if runsAgent(has, &n) && !runsAgent(wanted, &n) {
+		if chart.RunsAgent(has, &n) && !chart.RunsAgent(wanted, &n) {
 			lost = append(lost, n.Name)
 		}
 	}
@@ -63,16 +61,4 @@ func checkAgentsStay(nodes []corev1.Node, has, wanted options.Workload) error {
 		"cleaning up, and new pods might not start there: "+
 		"keep them selected and tolerated, "+
 		"or run clustermesh uninstall without --purge and install with the new settings", summarizeNodes(lost))
-}
-
-func runsAgent(w options.Workload, n *corev1.Node) bool {
-	if len(w.Tolerations) == 0 {
-		w.Tolerations = []corev1.Toleration{{Operator: corev1.TolerationOpExists}}
-	}
-	w.Tolerations = slices.Concat(storeTolerations, w.Tolerations)
-	selected, taints := w.Admits(n)
-	return selected && k8s.UnsupportedNode(n) == "" && !slices.ContainsFunc(taints, func(t corev1.Taint) bool {
-		// DaemonSets tolerate the taints for node conditions.
-		return t.Effect != corev1.TaintEffectPreferNoSchedule && !strings.HasPrefix(t.Key, "node.kubernetes.io/")
-	})
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"causeway/k8s/install/internal/naming"
 	"causeway/k8s/install/options"
 )
 
@@ -127,9 +128,9 @@ func (c *Cluster) admit(ctx context.Context, has *options.Options, o options.Opt
 	if err := o.Check(); err != nil {
 		return err
 	}
-	if o.NodeCIDRs.Allocate && c.api.OlderThan(ctx, admissionSince) {
+	if o.NodeCIDRs.Allocate && c.api.OlderThan(ctx, naming.AdmissionSince) {
 		return fmt.Errorf("--allocate-node-cidrs requires Kubernetes %s or later, "+
-			"whose admission policies limit the controller's access to Nodes", admissionSince)
+			"whose admission policies limit the controller's access to Nodes", naming.AdmissionSince)
 	}
 	if err := c.preflight.checkMonitoring(ctx, o); err != nil {
 		return err

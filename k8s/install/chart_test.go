@@ -18,6 +18,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"causeway/internal/problem"
+	"causeway/k8s/install/internal/chart"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/sample"
 	"causeway/k8s/install/options"
@@ -242,7 +243,7 @@ func TestChartIsTheInstallation(t *testing.T) {
 		delete(want["StatefulSet "+o.Namespace+"/"+StoreName].(map[string]any)["spec"].(map[string]any), "replicas")
 		got := render(t, o)
 		checkJobOptions(t, name, o, got)
-		delete(want, gatewayClass().String()) // A hook creates it.
+		delete(want, chart.GatewayClass().String()) // A hook creates it.
 		maps.DeleteFunc(got, func(what string, _ any) bool {
 			return strings.Contains(what, setupName) || (want[what] == nil && strings.Contains(what, ControllerName))
 		})

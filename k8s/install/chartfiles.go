@@ -6,6 +6,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"causeway/internal/version"
+	"causeway/k8s/install/internal/chart"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/valuesfile"
 	"causeway/k8s/install/options"
@@ -61,7 +62,7 @@ func ownedCRDTemplate() ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	text, err := documents(all)
+	text, err := kube.Documents(all)
 	return append([]byte("{{/* "+notice+" */}}\n"), text...), err
 }
 
@@ -86,7 +87,7 @@ func addTables(files map[string][]byte) error {
 		"crd-names":           crdNames,
 		"gateway-crd-names":   gatewayCRDNames(),
 		"agent-affinity":      supportedNodeAffinity(),
-		"startup-tolerations": storeTolerations,
+		"startup-tolerations": chart.StoreTolerations,
 	} {
 		text, err := yaml.Marshal(value)
 		if err != nil {

@@ -12,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/util/version"
 
+	"causeway/k8s/install/internal/chart"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/podnetwork"
 	"causeway/k8s/install/options"
@@ -71,7 +72,7 @@ func (pf preflight) checkPermissions(ctx context.Context, o options.Options) err
 	if o.Release != "" { // Helm creates the objects, as another user.
 		return nil
 	}
-	all, err := objectEntries(o)
+	all, err := chart.Entries(o)
 	if err != nil {
 		return err
 	}

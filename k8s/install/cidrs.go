@@ -11,6 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"causeway/k8s/install/internal/chart"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/podnetwork"
 	"causeway/k8s/install/options"
@@ -25,9 +26,9 @@ func (det detector) checkCIDRs(ctx context.Context, has *options.Options, o opti
 		return err
 	}
 	f.Warnings = append(f.Warnings, allocatorWarnings(s, o)...)
-	s.Nodes = slices.DeleteFunc(s.Nodes, func(n corev1.Node) bool { return !runsAgent(o.Agent.Workload, &n) })
+	s.Nodes = slices.DeleteFunc(s.Nodes, func(n corev1.Node) bool { return !chart.RunsAgent(o.Agent.Workload, &n) })
 	actual := options.Options{Namespace: o.Namespace, Release: o.Release}
-	if err := det.detectCIDRs(ctx, &actual); isTransient(err) { // Flags override an invalid kubeadm-config.
+	if err := det.detectCIDRs(ctx, &actual); kube.FromServer(err) { // Flags override an invalid kubeadm-config.
 		return err
 	}
 	if len(actual.ServiceCIDRs) == 0 {

@@ -19,6 +19,7 @@ import (
 	"causeway/internal/wait"
 	"causeway/k8s"
 	"causeway/k8s/boot"
+	"causeway/k8s/install/internal/chart"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/naming"
 	"causeway/k8s/install/options"
@@ -59,7 +60,7 @@ func cleanNodes(ctx context.Context, c *Cluster, o options.Options, purge bool, 
 		defer cancel()
 		_ = sweep.removeMirrors(early)
 		errTaints := cleaner.removeTaints(ctx) // First, since cleaning may fail or use up the time.
-		err := cleaner.start(ctx, undoPlan{Purge: purge})
+		err := cleaner.start(ctx, chart.UndoPlan{Purge: purge})
 		if err == nil {
 			err = cleaner.finish(ctx)
 		} else {
@@ -148,8 +149,8 @@ type nodeCleaner struct {
 }
 
 // start creates or updates the DaemonSet.
-func (nc *nodeCleaner) start(ctx context.Context, plan undoPlan) error {
-	set, err := undoDaemonSet(nc.o, plan)
+func (nc *nodeCleaner) start(ctx context.Context, plan chart.UndoPlan) error {
+	set, err := chart.UndoDaemonSet(nc.o, plan)
 	if err != nil {
 		return err
 	}

@@ -16,6 +16,7 @@ import (
 	"k8s.io/client-go/util/retry"
 
 	"causeway/k8s/controller/pool"
+	"causeway/k8s/install/internal/chart"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/options"
 	"causeway/lb/gateway"
@@ -73,11 +74,11 @@ func anyService(*corev1.Service) bool { return true }
 // obsoleteObjects returns the objects that are no longer wanted, in the
 // order of deletion.
 func obsoleteObjects(has, wanted options.Options) ([]kube.Entry, error) {
-	old, err := objectEntries(has)
+	old, err := chart.Entries(has)
 	if err != nil {
 		return nil, err
 	}
-	retained, err := objectEntries(wanted)
+	retained, err := chart.Entries(wanted)
 	slices.Reverse(old)
 	return slices.DeleteFunc(old, func(e kube.Entry) bool {
 		return slices.ContainsFunc(retained, func(k kube.Entry) bool { return k.String() == e.String() })
@@ -87,7 +88,7 @@ func obsoleteObjects(has, wanted options.Options) ([]kube.Entry, error) {
 // cleanUp stops the controller and runs the cleanup Job. It does nothing if the
 // controller's permissions are already gone.
 func (c *Cluster) cleanUp(ctx context.Context, o options.Options, report func(Step)) error {
-	job, err := cleanupJob(o)
+	job, err := chart.CleanupJob(o)
 	if err != nil {
 		return err
 	}
@@ -126,25 +127,13 @@ func (rw rolloutWaiter) waitForJob(ctx context.Context, job kube.Entry, report f
 }
 
 func jobProgress(job *unstructured.Unstructured) (text string, done bool, err error) {
-	if _, complete := condition(job, "Complete"); complete {
+	if _, complete := kube.Condition(job, "Complete"); complete {
 		return "completed", true, nil
 	}
-	if message, failed := condition(job, "Failed"); failed {
+	if message, failed := kube.Condition(job, "Failed"); failed {
 		return "", false, fmt.Errorf("%w: %s: %s", errCleanup, kube.Entry{Unstructured: job}, cmp.Or(message, "failed"))
 	}
 	return "not completed", false, nil
-}
-
-// condition reports whether a status condition is true, and its message.
-func condition(object *unstructured.Unstructured, kind string) (message string, holds bool) {
-	conditions, _, _ := unstructured.NestedSlice(object.Object, "status", "conditions")
-	for _, c := range conditions {
-		if fields, _ := c.(map[string]any); fields["type"] == kind {
-			message, _ = fields["message"].(string)
-			return message, fields["status"] == "True"
-		}
-	}
-	return "", false
 }
 
 // uninstallController cleans up after the controller. A broken installation

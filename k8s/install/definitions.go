@@ -15,7 +15,6 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/util/version"
 	"sigs.k8s.io/mcs-api/config/crd"
-	"sigs.k8s.io/yaml"
 
 	"causeway/k8s/install/internal/crds"
 	"causeway/k8s/install/internal/kube"
@@ -30,18 +29,7 @@ type crdManager struct {
 }
 
 // definitions returns [CRDs] as separate entries.
-func definitions() ([]kube.Entry, error) { return parseDefinitions(CRDs()) }
-
-func parseDefinitions(documents []byte) (all []kube.Entry, err error) {
-	for text := range bytes.SplitSeq(documents, []byte("\n---\n")) {
-		object := map[string]any{}
-		if err := yaml.Unmarshal(text, &object); err != nil {
-			return nil, fmt.Errorf("install: parsing CRDs: %w", err)
-		}
-		all = append(all, kube.Entry{Unstructured: &unstructured.Unstructured{Object: object}})
-	}
-	return all, nil
-}
+func definitions() ([]kube.Entry, error) { return kube.ParseDocuments(CRDs()) }
 
 // CRDs is like the function CRDs, but omits and reports those that other
 // software has installed in this cluster, or that are newer there.
@@ -55,7 +43,7 @@ func (c *Cluster) CRDs(ctx context.Context, report func(Step)) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return documents(apply)
+	return kube.Documents(apply)
 }
 
 // definitionsToApply returns the CRDs to create or update, and reports the rest.

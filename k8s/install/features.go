@@ -6,6 +6,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	utilruntime "k8s.io/apimachinery/pkg/util/runtime"
 
+	"causeway/k8s/install/internal/chart"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/options"
 )
@@ -40,7 +41,7 @@ func GatewayClasses() []byte {
 	utilruntime.Must(err)
 	objects = slices.DeleteFunc(objects, func(e kube.Entry) bool { return e.GetKind() != "IngressClass" })
 
-	text, err := documents(append([]kube.Entry{gatewayClass()}, objects...))
+	text, err := kube.Documents(append([]kube.Entry{chart.GatewayClass()}, objects...))
 	utilruntime.Must(err)
 	return text
 }
@@ -51,7 +52,7 @@ func featureObjects(namespace, file string) []runtime.Object {
 	o.WorkloadIdentity.Enabled = true
 	o.TLSInspection.Enabled = true
 
-	objects, err := renderFiles(o, nil, file)
+	objects, err := chart.Render(o, nil, file)
 	utilruntime.Must(err) // The template is embedded, and the options are fixed.
 	return objects
 }

@@ -13,7 +13,9 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
 	"causeway/internal/dev/testenv"
+	"causeway/k8s/install/internal/chart"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/internal/naming"
 	"causeway/k8s/install/internal/sample"
 	"causeway/k8s/install/options"
 )
@@ -42,7 +44,7 @@ func TestOnlyTheGatewayListsSecrets(t *testing.T) {
 }
 
 func TestRulesNameTheEmbeddedCRDs(t *testing.T) {
-	all, err := parseDefinitions(GatewayCRDs())
+	all, err := kube.ParseDocuments(GatewayCRDs())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -77,12 +79,12 @@ func TestGatewayCRDOwnership(t *testing.T) {
 		t.Fatal(err)
 	}
 	ctx := t.Context()
-	crds, err := parseDefinitions(GatewayCRDs())
+	crds, err := kube.ParseDocuments(GatewayCRDs())
 	if err != nil {
 		t.Fatal(err)
 	}
 	crd := func(resource string) kube.Entry {
-		return crds[slices.IndexFunc(crds, func(e kube.Entry) bool { return e.GetName() == resource+"."+gatewayGroup })]
+		return crds[slices.IndexFunc(crds, func(e kube.Entry) bool { return e.GetName() == resource+"."+naming.GatewayGroup })]
 	}
 	var steps stepLog
 	report := func(s Step) { steps = append(steps, s) }
@@ -129,9 +131,9 @@ func TestGatewayCRDOwnership(t *testing.T) {
 	want("installed", map[string]string{
 		"gateways": current, "referencegrants": "v1.2.0", "tcproutes": "v1.99.0", "udproutes": current,
 	})
-	must(c.api.Resource(gatewayClass()).Get(ctx, "causeway", metav1.GetOptions{}))
+	must(c.api.Resource(chart.GatewayClass()).Get(ctx, "causeway", metav1.GetOptions{}))
 
-	other := gatewayClass()
+	other := chart.GatewayClass()
 	other.SetName("other")
 	other.Object["spec"] = map[string]any{"controllerName": "example.com/gateway"}
 	must(c.api.Resource(other).Create(ctx, other.Unstructured, metav1.CreateOptions{}))

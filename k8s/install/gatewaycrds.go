@@ -11,28 +11,28 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
+	"causeway/k8s/install/internal/chart"
 	"causeway/k8s/install/internal/crds"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/internal/naming"
 	"causeway/lb/gateway"
 )
-
-const gatewayGroup = "gateway.networking.k8s.io"
 
 // GatewayCRDs returns Gateway API's CRDs, from its experimental channel, as YAML
 // documents. Some are too large for client-side apply.
 func GatewayCRDs() []byte { return crds.Gateway() }
 
-const bundleVersionAnnotation = gatewayGroup + "/bundle-version"
+const bundleVersionAnnotation = naming.GatewayGroup + "/bundle-version"
 
 // TLSRoute's validation rules call isIP, which older API servers lack.
 const (
-	tlsRouteCRD   = "tlsroutes." + gatewayGroup
+	tlsRouteCRD   = "tlsroutes." + naming.GatewayGroup
 	tlsRouteSince = "1.31.0"
 )
 
 // gatewayDefinitionsToApply is definitionsToApply for Gateway API's CRDs.
 func (m crdManager) gatewayDefinitionsToApply(ctx context.Context, report func(Step)) ([]kube.Entry, error) {
-	all, err := parseDefinitions(GatewayCRDs())
+	all, err := kube.ParseDocuments(GatewayCRDs())
 	if err != nil {
 		return nil, err
 	}
@@ -49,7 +49,7 @@ func (m crdManager) gatewayDefinitionsToApply(ctx context.Context, report func(S
 // waitForGatewayClassCRD returns when GatewayClasses can be created.
 func (m crdManager) waitForGatewayClassCRD(ctx context.Context) error {
 	crd := kube.OfKind("apiextensions.k8s.io/v1", "CustomResourceDefinition")
-	crd.SetName("gatewayclasses." + gatewayGroup)
+	crd.SetName("gatewayclasses." + naming.GatewayGroup)
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
 	defer cancel()
 	err := m.api.watch(ctx, crd, func(has *unstructured.Unstructured) (bool, error) {
@@ -63,7 +63,7 @@ func (m crdManager) waitForGatewayClassCRD(ctx context.Context) error {
 		}) {
 			return false, errors.New("it does not serve v1: upgrade Gateway API to v1.0 or later")
 		}
-		_, established := condition(has, "Established")
+		_, established := kube.Condition(has, "Established")
 		return established, nil
 	})
 	if err != nil {
@@ -75,7 +75,7 @@ func (m crdManager) waitForGatewayClassCRD(ctx context.Context) error {
 // otherGatewayClass returns the name of a GatewayClass of another controller, or
 // "". That controller depends on the CRDs, whoever installed them.
 func (m crdManager) otherGatewayClass(ctx context.Context) (string, error) {
-	classes, err := m.api.Resource(gatewayClass()).List(ctx, metav1.ListOptions{})
+	classes, err := m.api.Resource(chart.GatewayClass()).List(ctx, metav1.ListOptions{})
 	if apierrors.IsNotFound(err) {
 		return "", nil
 	}
@@ -93,7 +93,7 @@ func (m crdManager) otherGatewayClass(ctx context.Context) (string, error) {
 
 // removeGatewayDefinitions deletes, with purge, the CRDs that only Causeway uses.
 func (m crdManager) removeGatewayDefinitions(ctx context.Context, purge bool, report func(Step)) error {
-	all, err := parseDefinitions(GatewayCRDs())
+	all, err := kube.ParseDocuments(GatewayCRDs())
 	if err != nil {
 		return err
 	}

@@ -13,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"sigs.k8s.io/yaml"
 
+	"causeway/k8s/install/internal/chart"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/options"
 )
@@ -60,13 +61,13 @@ func (c *Cluster) HandOver(ctx context.Context, namespace string, h Handover, re
 	if err != nil {
 		return err
 	}
-	all, err := objectEntries(*o)
+	all, err := chart.Entries(*o)
 	if err != nil {
 		return err
 	}
 	// The chart renders neither the namespace and the options, nor the GatewayClass.
 	for _, e := range all[2:] {
-		if e.String() == gatewayClass().String() {
+		if e.String() == chart.GatewayClass().String() {
 			continue
 		}
 		err := c.api.handOver(ctx, e, namespace, h)

@@ -16,6 +16,7 @@ import (
 	"causeway/internal/installopt"
 	"causeway/internal/version"
 	"causeway/internal/wait"
+	"causeway/k8s/install/internal/chart"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/podstatus"
 	"causeway/k8s/install/options"
@@ -117,7 +118,7 @@ func (c *Cluster) CheckRollbackImage(ctx context.Context, o options.Options) (st
 
 // imageVersion has a pod print the version of the options' image.
 func (c *apiClient) imageVersion(ctx context.Context, o options.Options) (string, error) {
-	pod, err := imageCheckPod(o)
+	pod, err := chart.ImageCheckPod(o)
 	if err != nil {
 		return "", err
 	}

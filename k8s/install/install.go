@@ -13,6 +13,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"sigs.k8s.io/yaml"
 
+	"causeway/k8s/install/internal/chart"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/options"
 )
@@ -104,7 +105,7 @@ func (c *Cluster) Install(ctx context.Context, o options.Options, s Settings) er
 	if err := c.api.checkAuthority(ctx, o.Namespace); err != nil {
 		return err
 	}
-	objects, err := allObjects(o)
+	objects, err := chart.Objects(o)
 	if err != nil {
 		return err
 	}

@@ -22,7 +22,7 @@ func ownedCRDs() (crds []runtime.Object) {
 }
 
 func ownedCRD(k kinds.Kind) kube.Entry {
-	all, err := parseDefinitions(k.Definition())
+	all, err := kube.ParseDocuments(k.Definition())
 	utilruntime.Must(err) // It is embedded.
 	crd := all[0]
 	merged := naming.Labels("")

@@ -1,13 +1,11 @@
 package install
 
 import (
-	"bytes"
 	"context"
-	"fmt"
 
 	"k8s.io/apimachinery/pkg/runtime"
-	"sigs.k8s.io/yaml"
 
+	"causeway/k8s/install/internal/chart"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/options"
 )
@@ -27,32 +25,16 @@ func manifest(o options.Options, filter func([]kube.Entry) []kube.Entry) ([]byte
 	if err := o.Check(); err != nil {
 		return nil, err
 	}
-	all, err := objectEntries(o)
+	all, err := chart.Entries(o)
 	if err != nil {
 		return nil, err
 	}
-	return documents(filter(all))
-}
-
-// documents encodes objects as a YAML stream.
-func documents(all []kube.Entry) ([]byte, error) {
-	var out bytes.Buffer
-	for i, e := range all {
-		if i > 0 {
-			out.WriteString("---\n")
-		}
-		text, err := yaml.Marshal(e.Object)
-		if err != nil {
-			return nil, fmt.Errorf("install: %s: %w", e, err)
-		}
-		out.Write(text)
-	}
-	return out.Bytes(), nil
+	return kube.Documents(filter(all))
 }
 
 // Objects returns an installation's objects in creation order, except for the CA's Secret.
 // The options must have passed Check.
-func Objects(o options.Options) ([]runtime.Object, error) { return allObjects(o) }
+func Objects(o options.Options) ([]runtime.Object, error) { return chart.Objects(o) }
 
 // AgentConfig returns the configuration that all agents of an installation share.
-func AgentConfig(o options.Options) (string, error) { return renderAgentConfig(o) }
+func AgentConfig(o options.Options) (string, error) { return chart.AgentConfig(o) }

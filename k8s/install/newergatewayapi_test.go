@@ -16,7 +16,9 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"causeway/internal/dev/testenv"
+	"causeway/k8s/install/internal/chart"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/internal/naming"
 	"causeway/k8s/install/internal/sample"
 	"causeway/k8s/objects"
 	"causeway/lb/gateway"
@@ -54,7 +56,7 @@ func TestListenerWithAnUnknownFilterIsNotAccepted(t *testing.T) {
 	must(err)
 	must(c.api.apply(ctx, append(access, newerGatewayCRDs(t)...), false, false, func(Step) {}))
 
-	class := gatewayClass()
+	class := chart.GatewayClass()
 	edge := &unstructured.Unstructured{}
 	must(yaml.Unmarshal([]byte(newerGateway), &edge.Object))
 	gateways := c.api.Dynamic.Resource(edge.GroupVersionKind().GroupVersion().WithResource("gateways")).Namespace("default")
@@ -130,13 +132,13 @@ func TestListenerWithAnUnknownFilterIsNotAccepted(t *testing.T) {
 
 // newerGatewayCRDs returns the CRDs of GatewayClass and Gateway, with newerListenerFields.
 func newerGatewayCRDs(t *testing.T) []kube.Entry {
-	all, err := parseDefinitions(GatewayCRDs())
+	all, err := kube.ParseDocuments(GatewayCRDs())
 	if err != nil {
 		t.Fatal(err)
 	}
 	all = slices.DeleteFunc(all, func(e kube.Entry) bool { return !strings.HasPrefix(e.GetName(), "gateway") })
 
-	gateways := all[slices.IndexFunc(all, func(e kube.Entry) bool { return e.GetName() == "gateways."+gatewayGroup })]
+	gateways := all[slices.IndexFunc(all, func(e kube.Entry) bool { return e.GetName() == "gateways."+naming.GatewayGroup })]
 	for _, version := range gateways.Object["spec"].(map[string]any)["versions"].([]any) {
 		found, _, _ := unstructured.NestedFieldNoCopy(version.(map[string]any),
 			strings.Fields("schema openAPIV3Schema properties spec properties listeners items properties")...)

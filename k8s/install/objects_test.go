@@ -25,6 +25,7 @@ import (
 	"causeway/k8s/boot"
 	"causeway/k8s/etcdkeeper"
 	"causeway/k8s/etcdkeeper/plan"
+	"causeway/k8s/install/internal/chart"
 	"causeway/k8s/install/internal/jsontree"
 	"causeway/k8s/install/internal/naming"
 	"causeway/k8s/install/internal/sample"
@@ -41,7 +42,7 @@ import (
 // objectOf returns one of the CLI's objects, by its kind and name.
 func objectOf[T any](t *testing.T, o options.Options, kind, name string) *T {
 	t.Helper()
-	all, err := objectEntries(o)
+	all, err := chart.Entries(o)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -58,7 +59,7 @@ func objectOf[T any](t *testing.T, o options.Options, kind, name string) *T {
 // podOf returns the pod template of a component.
 func podOf(t *testing.T, o options.Options, component string) corev1.PodTemplateSpec {
 	t.Helper()
-	workloads, err := workloadObjects(o)
+	workloads, err := chart.Workloads(o)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -87,7 +88,7 @@ func configOf(t *testing.T, o options.Options) string {
 // controllerAccess returns the ClusterRoles of a controller that serves the gateway, and their bindings.
 func controllerAccess(o options.Options) []runtime.Object {
 	o.Gateway.Enabled = true
-	objects, err := renderFiles(o, nil, "controller/rbac.yaml", "controller/gateway.yaml")
+	objects, err := chart.Render(o, nil, "controller/rbac.yaml", "controller/gateway.yaml")
 	utilruntime.Must(err)
 
 	return slices.DeleteFunc(objects, func(object runtime.Object) bool {

@@ -158,7 +158,7 @@ func PeeringManifests(namespace string, ends [2]PeeringEnd) (manifests [2][]byte
 		for _, e := range []kube.Entry{secret, resource} {
 			e.SetLabels(map[string]string{ClusterLabel: own.Name})
 		}
-		if manifests[i], err = documents([]kube.Entry{secret, resource}); err != nil {
+		if manifests[i], err = kube.Documents([]kube.Entry{secret, resource}); err != nil {
 			return manifests, err
 		}
 	}

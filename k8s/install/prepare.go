@@ -9,6 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
 	"causeway/internal/helmvalues"
+	"causeway/k8s/install/internal/chart"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/options"
 )
@@ -32,7 +33,7 @@ type Preparation struct {
 // software may own. It is idempotent, and may run concurrently.
 func (c *Cluster) Prepare(ctx context.Context, p Preparation, report func(Step)) error {
 	if p.Authority {
-		if err := c.api.checkAuthority(ctx, p.Namespace); isTransient(err) {
+		if err := c.api.checkAuthority(ctx, p.Namespace); kube.FromServer(err) {
 			return err
 		} else if err != nil {
 			return fmt.Errorf("%w: %w", ErrRejected, err)
@@ -53,7 +54,7 @@ func (c *Cluster) Prepare(ctx context.Context, p Preparation, report func(Step))
 
 func (c *Cluster) prepareRelease(ctx context.Context, p Preparation, report func(Step)) error {
 	s, err := c.checkRelease(ctx, p, report)
-	if err != nil && !isTransient(err) {
+	if err != nil && !kube.FromServer(err) {
 		return fmt.Errorf("%w: %w", ErrRejected, err)
 	} else if err != nil {
 		return err
@@ -105,7 +106,7 @@ func (c *Cluster) createUnrendered(ctx context.Context, p Preparation, report fu
 
 // deleteGatewayClass keeps a class that the user has created.
 func (c *apiClient) deleteGatewayClass(ctx context.Context, report func(Step)) error {
-	class := gatewayClass()
+	class := chart.GatewayClass()
 	switch has, err := c.Resource(class).Get(ctx, class.GetName(), metav1.GetOptions{}); {
 	case apierrors.IsNotFound(err):
 	case err != nil:
@@ -139,7 +140,7 @@ func (c *Cluster) PrepareGateway(ctx context.Context, report func(Step)) error {
 	if err := c.crds.waitForGatewayClassCRD(ctx); err != nil {
 		return err
 	}
-	return c.api.apply(ctx, []kube.Entry{gatewayClass()}, false, false, report)
+	return c.api.apply(ctx, []kube.Entry{chart.GatewayClass()}, false, false, report)
 }
 
 // StopGateway deletes the controller's Deployment and the GatewayClass.
@@ -147,5 +148,5 @@ func (c *Cluster) StopGateway(ctx context.Context, namespace string, report func
 	if err := c.api.delete(ctx, controllerDeployment(namespace), report); err != nil {
 		return err
 	}
-	return c.api.delete(ctx, gatewayClass(), report)
+	return c.api.delete(ctx, chart.GatewayClass(), report)
 }

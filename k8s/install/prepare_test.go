@@ -15,6 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"causeway/internal/dev/testenv"
+	"causeway/k8s/install/internal/chart"
 	"causeway/k8s/install/internal/jsontree"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/naming"
@@ -107,7 +108,7 @@ func TestPrepare(t *testing.T) {
 	}
 	must(nil, err)
 	o := sample.Minimal()
-	must(kube.Create(ctx, c.api, namespaceObject(o.Namespace)))
+	must(kube.Create(ctx, c.api, chart.NamespaceObject(o.Namespace)))
 	// One CRD is another operator's, and kubectl has applied the rest.
 	const foreign = "serviceimports.multicluster.x-k8s.io"
 	all, err := definitions()

@@ -6,6 +6,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"causeway/k8s/install/internal/chart"
 	"causeway/k8s/install/internal/jsontree"
 	"causeway/k8s/install/internal/podstatus"
 	"causeway/k8s/install/internal/sample"
@@ -26,15 +27,15 @@ func TestNodesNeverPullTheDefaultImage(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		chart, err := renderWith(t, o, "clustersetDNS: {enabled: true}")
+		rendered, err := renderWith(t, o, "clustersetDNS: {enabled: true}")
 		if err != nil {
 			t.Fatal(err)
 		}
-		undo, err := undoDaemonSet(o, undoPlan{Purge: true})
+		undo, err := chart.UndoDaemonSet(o, chart.UndoPlan{Purge: true})
 		if err != nil {
 			t.Fatal(err)
 		}
-		for name, all := range map[string]any{"CLI": objects, "chart": chart, "uninstall": undo} {
+		for name, all := range map[string]any{"CLI": objects, "chart": rendered, "uninstall": undo} {
 			text := jsontree.Text(all)
 			containers := strings.Count(text, `"image":"`+image+`"`)
 			want := 0

@@ -8,6 +8,7 @@ import (
 	"sigs.k8s.io/mcs-api/pkg/apis/v1beta1"
 
 	"causeway/internal/kinds"
+	"causeway/k8s/install/internal/naming"
 	"causeway/k8s/internal/peerings"
 	"causeway/k8s/relay"
 	"causeway/lb/gateway/envoyconfig"
@@ -62,7 +63,7 @@ func ControllerRules(gateway bool) []rbacv1.PolicyRule {
 	return rules
 }
 
-func gatewayCRDNames() []string { return kinds.All.In(gatewayGroup).CRDNames() }
+func gatewayCRDNames() []string { return kinds.All.In(naming.GatewayGroup).CRDNames() }
 
 func gatewayRules() []rbacv1.PolicyRule {
 	all := kinds.For(kinds.Gateway)

@@ -15,6 +15,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"sigs.k8s.io/yaml"
 
+	"causeway/k8s/install/internal/chart"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/naming"
 	"causeway/k8s/install/internal/podnetwork"
@@ -182,7 +183,7 @@ func schedulingOf(pod *corev1.PodSpec) (selector map[string]string, tolerations 
 	delete(selector, corev1.LabelOSStable)
 	for _, t := range pod.Tolerations {
 		isDefault := len(pod.Tolerations) == 1 && t == corev1.Toleration{Operator: corev1.TolerationOpExists}
-		if !isDefault && !slices.Contains(storeTolerations, t) {
+		if !isDefault && !slices.Contains(chart.StoreTolerations, t) {
 			tolerations = append(tolerations, t)
 		}
 	}

@@ -15,6 +15,7 @@ import (
 
 	"causeway/internal/kinds"
 	"causeway/k8s/etcdkeeper"
+	"causeway/k8s/install/internal/chart"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/naming"
 	"causeway/k8s/install/options"
@@ -37,7 +38,7 @@ func (c *Cluster) Remove(ctx context.Context, o *options.Options, purge bool, re
 	if err := c.api.checkDriverChange(ctx, o.WorkloadIdentity.DriverName(), ""); err != nil {
 		return err
 	}
-	all, err := objectEntries(*o)
+	all, err := chart.Entries(*o)
 	if err != nil {
 		return err
 	}
@@ -111,7 +112,7 @@ func (r *removal) prepare(ctx context.Context) error {
 	}
 	// Without agents, no pod can start while nodes still call the plugin. The
 	// datapath must stay until kube-proxy has no mirrored EndpointSlices.
-	if err = r.nodes.start(ctx, undoPlan{OnlyCNI: true}); err == nil {
+	if err = r.nodes.start(ctx, chart.UndoPlan{OnlyCNI: true}); err == nil {
 		_, _, err = r.nodes.await(ctx, 1)
 	}
 	return err
@@ -145,7 +146,7 @@ func (r *removal) cleanNodes(ctx context.Context) error {
 	}
 
 	if r.restore {
-		if err := r.nodes.start(ctx, undoPlan{Purge: r.purge}); err != nil {
+		if err := r.nodes.start(ctx, chart.UndoPlan{Purge: r.purge}); err != nil {
 			return err
 		}
 	}

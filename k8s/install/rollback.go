@@ -13,6 +13,7 @@ import (
 
 	"causeway/internal/kinds"
 	"causeway/internal/version"
+	"causeway/k8s/install/internal/chart"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/options"
 	"causeway/k8s/newnodes"
@@ -112,7 +113,7 @@ func (c *apiClient) scan(ctx context.Context, k kinds.Kind, each func(rollback.O
 // applied, and removes the CRDs that they do not use. Otherwise
 // the API server would accept access controls that nothing enforces.
 func (c *Cluster) FinishRollback(ctx context.Context, o options.Options, report func(Step)) error {
-	workloads, err := workloadObjects(o)
+	workloads, err := chart.Workloads(o)
 	if err == nil {
 		workloads, err = c.api.existing(ctx, workloads) // With Helm, the former values decide.
 	}

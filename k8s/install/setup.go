@@ -81,11 +81,6 @@ func (c *Cluster) checkRelease(ctx context.Context, p Preparation, report func(S
 	return &setup{has, *o, d}, nil
 }
 
-// isTransient reports whether an error came from the API server or the way there.
-func isTransient(err error) bool {
-	return kube.Transient(err) || errors.As(err, new(apierrors.APIStatus)) || errors.Is(err, context.Canceled)
-}
-
 // helmError words an error for a Helm user, with values in place of flags.
 type helmError struct{ error }
 

@@ -18,6 +18,7 @@ import (
 	"causeway/internal/dev/testenv"
 	"causeway/k8s/etcdkeeper"
 	"causeway/k8s/etcdkeeper/plan"
+	"causeway/k8s/install/internal/chart"
 	"causeway/k8s/install/internal/jsontree"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/sample"
@@ -43,7 +44,7 @@ func newReleaseTest(t *testing.T) *releaseTest {
 	r.job, err = Open(cfg)
 	r.must(nil, err)
 	prepareCluster(t, r.admin)
-	r.must(kube.Create(t.Context(), r.admin.api, namespaceObject(DefaultNamespace)))
+	r.must(kube.Create(t.Context(), r.admin.api, chart.NamespaceObject(DefaultNamespace)))
 	return r
 }
 

@@ -88,7 +88,7 @@ func isOwnCondition(o *unstructured.Unstructured, kind string) bool {
 	}
 	// Cilium's lists are atomic, so their last writer manages all conditions. If a
 	// policy has this one, Valid is that of Cilium's operator.
-	if message, holds := condition(o, "causeway.io/Valid"); holds || message != "" {
+	if message, holds := kube.Condition(o, "causeway.io/Valid"); holds || message != "" {
 		return false
 	}
 	ours, others := statusManagers(o, "f:conditions")

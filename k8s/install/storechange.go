@@ -13,6 +13,7 @@ import (
 
 	"causeway/internal/wait"
 	"causeway/k8s/etcdkeeper/plan"
+	"causeway/k8s/install/internal/chart"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/options"
 )
@@ -139,11 +140,11 @@ func (c *apiClient) awaitMembers(ctx context.Context, o options.Options, report 
 
 // changesStorePods reports whether two sets of options give etcd different pods.
 func changesStorePods(a, b options.Options) (bool, error) {
-	before, err := storeStatefulSet(a)
+	before, err := chart.StoreStatefulSet(a)
 	if err != nil {
 		return false, err
 	}
-	after, err := storeStatefulSet(b)
+	after, err := chart.StoreStatefulSet(b)
 	if err != nil {
 		return false, err
 	}

@@ -16,6 +16,7 @@ import (
 	"causeway/k8s"
 	"causeway/k8s/etcdkeeper"
 	"causeway/k8s/etcdkeeper/plan"
+	"causeway/k8s/install/internal/chart"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/options"
 )
@@ -163,7 +164,7 @@ func canRunMember(n *corev1.Node) bool {
 		tolerated := taint.Effect == corev1.TaintEffectPreferNoSchedule ||
 			taint.Key == corev1.TaintNodeNotReady // even with NoExecute, which pods tolerate for some minutes
 		return !tolerated &&
-			!slices.ContainsFunc(storeTolerations, func(t corev1.Toleration) bool {
+			!slices.ContainsFunc(chart.StoreTolerations, func(t corev1.Toleration) bool {
 				return t.Key == taint.Key && t.Effect == taint.Effect
 			})
 	})

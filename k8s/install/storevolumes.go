@@ -16,6 +16,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"causeway/k8s/etcdkeeper"
+	"causeway/k8s/install/internal/chart"
 	"causeway/k8s/install/internal/jsontree"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/options"
@@ -80,7 +81,7 @@ func smallClaims(store *etcdkeeper.Objects, size string) (small []*corev1.Persis
 // prepareStore finds or places etcd's data, and grows its volumes.
 func (c *apiClient) prepareStore(ctx context.Context, o options.Options, report func(Step)) error {
 	keeper := c.keeper(o.Namespace)
-	set, err := storeStatefulSet(o)
+	set, err := chart.StoreStatefulSet(o)
 	if err != nil {
 		return err
 	}
@@ -89,12 +90,12 @@ func (c *apiClient) prepareStore(ctx context.Context, o options.Options, report 
 		return err
 	}
 	setup := etcdkeeper.Setup{
-		Spec: storeSpec(&o), Pod: &set.Spec.Template.Spec, Size: resource.MustParse(o.Etcd.StorageSize),
+		Spec: chart.StoreSpec(&o), Pod: &set.Spec.Template.Spec, Size: resource.MustParse(o.Etcd.StorageSize),
 	}
 	if !setup.Spec.OnNodes && o.Release != "" {
 		err := preflight{api: c}.checkStorage(ctx, o)
 		setup.Spec.OnNodes = errors.Is(err, errNoDefaultClass)
-		if isTransient(err) {
+		if kube.FromServer(err) {
 			return err
 		}
 	}

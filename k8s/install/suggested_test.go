@@ -22,7 +22,7 @@ func TestSuggestedPoliciesPassTheSchemas(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		all, err := parseDefinitions(text)
+		all, err := kube.ParseDocuments(text)
 		if err != nil {
 			t.Fatal(err)
 		}

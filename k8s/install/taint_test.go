@@ -15,6 +15,7 @@ import (
 
 	"causeway/internal/dev/testenv"
 	"causeway/k8s/boot"
+	"causeway/k8s/install/internal/chart"
 	"causeway/k8s/install/internal/naming"
 	"causeway/k8s/install/internal/sample"
 	"causeway/k8s/install/options"
@@ -24,7 +25,7 @@ import (
 
 func TestOwnPodsTolerateStartupTaints(t *testing.T) {
 	o := sample.Minimal()
-	check, err := imageCheckPod(o)
+	check, err := chart.ImageCheckPod(o)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -13,6 +13,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"causeway/internal/wait"
+	"causeway/k8s/install/internal/chart"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/naming"
 	"causeway/k8s/install/internal/podstatus"
@@ -64,7 +65,7 @@ func (t podTest) run(ctx context.Context, o options.Options) error {
 	if err != nil {
 		return fmt.Errorf("%w: %w", errUntested, err)
 	}
-	pod, err := testPodBeside(agent, o)
+	pod, err := chart.TestPodBeside(agent, o)
 	if err != nil {
 		return err
 	}

@@ -5,14 +5,15 @@ import (
 	"slices"
 
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/internal/naming"
 )
 
 // grantCRD is the one CRD of Gateway API that TLS inspection needs without the gateway.
-const grantCRD = "referencegrants." + gatewayGroup
+const grantCRD = "referencegrants." + naming.GatewayGroup
 
 // grantDefinitionToApply is definitionsToApply for grantCRD.
 func (m crdManager) grantDefinitionToApply(ctx context.Context, report func(Step)) ([]kube.Entry, error) {
-	all, err := parseDefinitions(GatewayCRDs())
+	all, err := kube.ParseDocuments(GatewayCRDs())
 	if err != nil {
 		return nil, err
 	}

@@ -7,6 +7,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"causeway/internal/dev/testenv"
+	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/sample"
 )
 
@@ -28,7 +29,7 @@ func TestTLSInspectionInstallsOnlyTheGrantCRD(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			crds, err := parseDefinitions(GatewayCRDs())
+			crds, err := kube.ParseDocuments(GatewayCRDs())
 			if err != nil {
 				t.Fatal(err)
 			}

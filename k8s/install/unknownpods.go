@@ -9,6 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"causeway/identity"
+	"causeway/k8s/install/internal/chart"
 	"causeway/k8s/install/internal/podnetwork"
 	"causeway/k8s/install/options"
 )
@@ -25,7 +26,7 @@ func (det detector) planUnknownPods(ctx context.Context, o *options.Options, ski
 	if err != nil {
 		return err
 	}
-	s.Nodes = slices.DeleteFunc(s.Nodes, func(n corev1.Node) bool { return !runsAgent(o.Agent.Workload, &n) })
+	s.Nodes = slices.DeleteFunc(s.Nodes, func(n corev1.Node) bool { return !chart.RunsAgent(o.Agent.Workload, &n) })
 	if skipChecks {
 		s.Pods = nil
 	}

@@ -17,6 +17,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"causeway/internal/wait"
+	"causeway/k8s/install/internal/chart"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/naming"
 	"causeway/k8s/install/internal/podstatus"
@@ -26,7 +27,7 @@ import (
 // Wait blocks until all pods of an installation are ready and up to date. If ctx
 // is done first, the error describes what was still pending.
 func (c *Cluster) Wait(ctx context.Context, o options.Options, report func(Step)) error {
-	workloads, err := workloadObjects(o)
+	workloads, err := chart.Workloads(o)
 	if err != nil {
 		return err
 	}
@@ -131,7 +132,7 @@ func (rw rolloutWaiter) poll(
 		}
 	}
 	why := last.why
-	if message, failed := condition(object, "ReplicaFailure"); failed {
+	if message, failed := kube.Condition(object, "ReplicaFailure"); failed {
 		why = podstatus.Tail(message)
 	}
 	if why != "" {

@@ -10,6 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	klabels "k8s.io/apimachinery/pkg/labels"
 
+	"causeway/k8s/install/internal/chart"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/naming"
 	"causeway/k8s/install/options"
@@ -45,7 +46,7 @@ type webhookRule struct {
 func (det detector) webhookWarnings(ctx context.Context, o options.Options) (warnings []string) {
 	namespace := det.namespaceLabels(ctx, o)
 	for _, kind := range []string{"MutatingWebhookConfiguration", "ValidatingWebhookConfiguration"} {
-		objects, _ := det.api.ListOptional(ctx, admissionAPI, kind, 0)
+		objects, _ := det.api.ListOptional(ctx, naming.AdmissionAPI, kind, 0)
 		for _, object := range objects {
 			config, err := kube.FromEntry[webhookConfig](&object)
 			if err != nil {
@@ -70,7 +71,7 @@ func (det detector) namespaceLabels(ctx context.Context, o options.Options) map[
 		maps.Copy(all, existing.Labels)
 	}
 	if o.Release == "" {
-		maps.Copy(all, namespaceObject(o.Namespace).Labels)
+		maps.Copy(all, chart.NamespaceObject(o.Namespace).Labels)
 	}
 	return all
 }

@@ -10,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"sigs.k8s.io/yaml"
 
+	"causeway/k8s/install/internal/chart"
 	"causeway/k8s/install/internal/jsontree"
 	"causeway/k8s/install/internal/naming"
 	"causeway/k8s/install/internal/sample"
@@ -39,7 +40,7 @@ func TestEveryPodHasItsComponentsSettings(t *testing.T) {
 	o := sample.Minimal()
 	sample.WithWorkloads(&o)
 	objects := render(t, o)
-	undo, err := undoDaemonSet(o, undoPlan{})
+	undo, err := chart.UndoDaemonSet(o, chart.UndoPlan{})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -73,3 +73,15 @@ func (e Entry) Resource() schema.GroupVersionResource {
 	plural, _ := meta.UnsafeGuessKindToResource(e.GroupVersionKind()) // correct for all installed kinds
 	return plural
 }
+
+// Condition reports whether a status condition is true, and its message.
+func Condition(object *unstructured.Unstructured, kind string) (message string, holds bool) {
+	conditions, _, _ := unstructured.NestedSlice(object.Object, "status", "conditions")
+	for _, c := range conditions {
+		if fields, _ := c.(map[string]any); fields["type"] == kind {
+			message, _ = fields["message"].(string)
+			return message, fields["status"] == "True"
+		}
+	}
+	return "", false
+}

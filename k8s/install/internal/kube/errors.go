@@ -1,6 +1,7 @@
 package kube
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -52,3 +53,8 @@ func Transient(err error) bool {
 // installer needs no access to other plugins, and gets 403 even for a kind that
 // is not installed. The Nodes still show Calico's and Flannel's VXLAN.
 func Unreadable(err error) bool { return apierrors.IsNotFound(err) || apierrors.IsForbidden(err) }
+
+// FromServer reports whether an error came from the API server or the way there.
+func FromServer(err error) bool {
+	return Transient(err) || errors.As(err, new(apierrors.APIStatus)) || errors.Is(err, context.Canceled)
+}

@@ -1,13 +1,18 @@
-package install
+package chart
 
 import (
+	"slices"
+	"strings"
+
 	corev1 "k8s.io/api/core/v1"
 
+	"causeway/k8s"
 	"causeway/k8s/boot"
+	"causeway/k8s/install/options"
 )
 
-// storeTolerations lists the taints that etcd members tolerate.
-var storeTolerations = append([]corev1.Toleration{
+// StoreTolerations lists the taints that etcd members tolerate.
+var StoreTolerations = append([]corev1.Toleration{
 	{Key: corev1.TaintNodeNotReady, Operator: corev1.TolerationOpExists, Effect: corev1.TaintEffectNoSchedule},
 	{
 		Key: corev1.TaintNodeNetworkUnavailable, Operator: corev1.TolerationOpExists,
@@ -30,4 +35,16 @@ var startupTolerations = []corev1.Toleration{
 	{Key: boot.TaintNotReady, Operator: corev1.TolerationOpExists},
 	{Key: boot.TaintNotReadyAutoscaler, Operator: corev1.TolerationOpExists},
 	{Key: boot.TaintCiliumNotReady, Operator: corev1.TolerationOpExists},
+}
+
+func RunsAgent(w options.Workload, n *corev1.Node) bool {
+	if len(w.Tolerations) == 0 {
+		w.Tolerations = []corev1.Toleration{{Operator: corev1.TolerationOpExists}}
+	}
+	w.Tolerations = slices.Concat(StoreTolerations, w.Tolerations)
+	selected, taints := w.Admits(n)
+	return selected && k8s.UnsupportedNode(n) == "" && !slices.ContainsFunc(taints, func(t corev1.Taint) bool {
+		// DaemonSets tolerate the taints for node conditions.
+		return t.Effect != corev1.TaintEffectPreferNoSchedule && !strings.HasPrefix(t.Key, "node.kubernetes.io/")
+	})
 }

@@ -1,4 +1,4 @@
-package install
+package chart
 
 import (
 	"fmt"
@@ -49,14 +49,14 @@ var creationOrder = []string{
 	"agent/daemonset.yaml",
 }
 
-// allObjects returns an installation's objects in creation order, except for the CA's Secret.
+// Objects returns an installation's objects in creation order, except for the CA's Secret.
 // The first two are the namespace and the stored options. The options must have passed Check.
-func allObjects(o options.Options) ([]runtime.Object, error) {
+func Objects(o options.Options) ([]runtime.Object, error) {
 	stored, err := o.ConfigMap()
 	if err != nil {
 		return nil, err
 	}
-	objects, err := renderFiles(o, nil, creationOrder...)
+	objects, err := Render(o, nil, creationOrder...)
 	if err != nil {
 		return nil, err
 	}
@@ -64,14 +64,14 @@ func allObjects(o options.Options) ([]runtime.Object, error) {
 
 	isIngressClass := func(object runtime.Object) bool { return kindOf(object) == "IngressClass" }
 	if i := slices.IndexFunc(objects, isIngressClass); i >= 0 {
-		objects = slices.Insert(objects, i+1, runtime.Object(gatewayClass().Unstructured))
+		objects = slices.Insert(objects, i+1, runtime.Object(GatewayClass().Unstructured))
 	}
-	return append(kube.WithKinds([]runtime.Object{namespaceObject(o.Namespace), stored}), objects...), nil
+	return append(kube.WithKinds([]runtime.Object{NamespaceObject(o.Namespace), stored}), objects...), nil
 }
 
-// objectEntries returns the same objects in the form for the API server.
-func objectEntries(o options.Options) ([]kube.Entry, error) {
-	objects, err := allObjects(o)
+// Entries returns the same objects in the form for the API server.
+func Entries(o options.Options) ([]kube.Entry, error) {
+	objects, err := Objects(o)
 	if err != nil {
 		return nil, err
 	}
@@ -87,37 +87,37 @@ func setMembers(objects []runtime.Object, o options.Options) {
 			object.Spec.Replicas = new(int32(o.Etcd.Members))
 		case *corev1.ConfigMap:
 			if object.Name == etcdkeeper.SpecName && o.GrowsStore {
-				object.Data[etcdkeeper.SpecKey] = jsontree.Text(storeSpec(&o))
+				object.Data[etcdkeeper.SpecKey] = jsontree.Text(StoreSpec(&o))
 			}
 		}
 	}
 }
 
-// namespaceObject returns the namespace as the CLI creates it.
-func namespaceObject(name string) *corev1.Namespace {
+// NamespaceObject returns the namespace as the CLI creates it.
+func NamespaceObject(name string) *corev1.Namespace {
 	meta := naming.ObjectMeta("", name, "")
 	// Agents are privileged and use the host network.
 	meta.Labels["pod-security.kubernetes.io/enforce"] = "privileged"
 	return &corev1.Namespace{ObjectMeta: meta}
 }
 
-// storeStatefulSet returns etcd's StatefulSet.
-func storeStatefulSet(o options.Options) (*appsv1.StatefulSet, error) {
+// StoreStatefulSet returns etcd's StatefulSet.
+func StoreStatefulSet(o options.Options) (*appsv1.StatefulSet, error) {
 	return renderOne[*appsv1.StatefulSet](o, nil, "etcd/statefulset.yaml")
 }
 
-// workloadObjects returns the objects that have pods. etcd's is the first, because no agent
+// Workloads returns the objects that have pods. etcd's is the first, because no agent
 // becomes ready without it.
-func workloadObjects(o options.Options) ([]runtime.Object, error) {
-	objects, err := renderFiles(o, nil,
+func Workloads(o options.Options) ([]runtime.Object, error) {
+	objects, err := Render(o, nil,
 		"etcd/statefulset.yaml", "agent/daemonset.yaml", "controller/deployment.yaml", "clusterset-dns.yaml", "ui.yaml")
 	return slices.DeleteFunc(objects, func(object runtime.Object) bool {
 		return !slices.Contains([]string{"StatefulSet", "DaemonSet", "Deployment"}, kindOf(object))
 	}), err
 }
 
-// renderAgentConfig returns the configuration that all agents of an installation share.
-func renderAgentConfig(o options.Options) (string, error) {
+// AgentConfig returns the configuration that all agents of an installation share.
+func AgentConfig(o options.Options) (string, error) {
 	config, err := renderOne[*corev1.ConfigMap](o, nil, "agent/configmap.yaml")
 	if err != nil {
 		return "", err
@@ -127,7 +127,7 @@ func renderAgentConfig(o options.Options) (string, error) {
 
 // renderOne returns the first object of a type in a template.
 func renderOne[T runtime.Object](o options.Options, extra map[string]any, file string) (none T, _ error) {
-	objects, err := renderFiles(o, extra, file)
+	objects, err := Render(o, extra, file)
 	if err != nil {
 		return none, err
 	}
@@ -141,3 +141,18 @@ func renderOne[T runtime.Object](o options.Options, extra map[string]any, file s
 }
 
 func kindOf(object runtime.Object) string { return object.GetObjectKind().GroupVersionKind().Kind }
+
+// StoreSpec returns what the controller makes of etcd. The template "causeway.etcdSpec" must agree.
+func StoreSpec(o *options.Options) etcdkeeper.Spec {
+	ports := o.Ports.WithDefaults()
+	members := o.Etcd.Members
+	if o.GrowsStore {
+		members = 0
+	}
+
+	return etcdkeeper.Spec{
+		Members: members, Nodes: append([]string{}, o.Etcd.Nodes...), Token: o.Etcd.Token,
+		OnNodes:    len(o.Etcd.Nodes) > 0 || (o.Mode == options.ModeCNI && o.Etcd.StorageClass == ""),
+		ClientPort: int(ports.EtcdClient), PeerPort: int(ports.EtcdPeer),
+	}
+}

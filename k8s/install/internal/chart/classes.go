@@ -1,4 +1,4 @@
-package install
+package chart
 
 import (
 	"causeway/k8s/install/internal/kube"
@@ -6,9 +6,9 @@ import (
 	"causeway/lb/gateway"
 )
 
-// gatewayClass is not in the chart, which cannot create it before its CRD exists.
-func gatewayClass() kube.Entry {
-	e := kube.OfKind(gatewayGroup+"/v1", "GatewayClass")
+// GatewayClass is not in the chart, which cannot create it before its CRD exists.
+func GatewayClass() kube.Entry {
+	e := kube.OfKind(naming.GatewayGroup+"/v1", "GatewayClass")
 	e.SetName(gateway.ClassName)
 	e.SetLabels(naming.Labels(naming.ControllerComponent))
 	e.Object["spec"] = map[string]any{"controllerName": gateway.ControllerName}

@@ -1,4 +1,4 @@
-package install
+package chart
 
 import (
 	appsv1 "k8s.io/api/apps/v1"
@@ -12,32 +12,32 @@ import (
 
 // This file has the pods that the CLI runs for a while, and that are no part of an installation.
 
-// An undoPlan says how far the cleanup of the nodes goes.
-type undoPlan struct {
+// An UndoPlan says how far the cleanup of the nodes goes.
+type UndoPlan struct {
 	// OnlyCNI limits it to its first step, the CNI configuration.
 	OnlyCNI bool
 	// Purge also deletes the nodes' keys and etcd's data, so etcd must have stopped.
 	Purge bool
 }
 
-// undoDaemonSet returns the DaemonSet that cleans the nodes.
-func undoDaemonSet(o options.Options, plan undoPlan) (*appsv1.DaemonSet, error) {
+// UndoDaemonSet returns the DaemonSet that cleans the nodes.
+func UndoDaemonSet(o options.Options, plan UndoPlan) (*appsv1.DaemonSet, error) {
 	return renderOne[*appsv1.DaemonSet](o, map[string]any{"Undo": plan}, "undo.yaml")
 }
 
-// cleanupJob returns the Job that deletes the controller's output.
-func cleanupJob(o options.Options) (kube.Entry, error) {
+// CleanupJob returns the Job that deletes the controller's output.
+func CleanupJob(o options.Options) (kube.Entry, error) {
 	job, err := renderOne[*unstructured.Unstructured](o, nil, "cleanup-job.yaml")
 	return kube.Entry{Unstructured: job}, err
 }
 
-// imageCheckPod returns a pod that prints the version of the options' image.
-func imageCheckPod(o options.Options) (*corev1.Pod, error) {
+// ImageCheckPod returns a pod that prints the version of the options' image.
+func ImageCheckPod(o options.Options) (*corev1.Pod, error) {
 	return renderOne[*corev1.Pod](o, nil, "image-check.yaml")
 }
 
-// testPodBeside returns a test pod for an agent's node, which has the image already.
-func testPodBeside(agent *corev1.Pod, o options.Options) (*corev1.Pod, error) {
+// TestPodBeside returns a test pod for an agent's node, which has the image already.
+func TestPodBeside(agent *corev1.Pod, o options.Options) (*corev1.Pod, error) {
 	// The controller's constraints may not fit that node.
 	o.Controller.Resources = corev1.ResourceRequirements{}
 	o.Controller.NodeSelector = nil

@@ -1,4 +1,6 @@
-package install
+// Package chart renders an installation's objects, and the CLI's temporary pods, from the
+// templates of the Helm chart. It does no I/O.
+package chart
 
 import (
 	"bytes"
@@ -89,9 +91,9 @@ func (chartFiles) Get(name string) (string, error) {
 	return string(text), err
 }
 
-// renderFiles returns the objects of some templates, in order. extra adds to Helm's
+// Render returns the objects of some templates, in order. extra adds to Helm's
 // built-in objects.
-func renderFiles(o options.Options, extra map[string]any, files ...string) (objects []runtime.Object, err error) {
+func Render(o options.Options, extra map[string]any, files ...string) (objects []runtime.Object, err error) {
 	all, err := templates()
 	if err != nil {
 		return nil, err
