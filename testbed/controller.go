@@ -14,6 +14,7 @@ import (
 	"causeway/internal/kinds"
 	"causeway/k8s/controller"
 	"causeway/k8s/install"
+	"causeway/k8s/install/rbac"
 	"causeway/testbed/internal/plan"
 )
 
@@ -100,7 +101,7 @@ func (cr *controlPlaneRunner) waitController(ctx context.Context, cluster string
 // bringUpController installs the objects for the enabled features, and starts a
 // cluster's controller.
 func (cr *controlPlaneRunner) bringUpController(ctx context.Context, s *State, c *ClusterState) error {
-	rules, err := json.Marshal(install.ControllerRules(c.Kubernetes.Gateway))
+	rules, err := json.Marshal(rbac.Controller(c.Kubernetes.Gateway))
 	if err != nil {
 		return err
 	}

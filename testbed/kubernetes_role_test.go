@@ -8,7 +8,7 @@ import (
 	"k8s.io/component-helpers/auth/rbac/validation"
 	"sigs.k8s.io/yaml"
 
-	"causeway/k8s/install"
+	"causeway/k8s/install/rbac"
 )
 
 // An agent that cannot list a kind of policy starts no pod, so the test-bed would never get ready.
@@ -19,7 +19,7 @@ func TestAgentsHaveThePermissionsOfAnInstallation(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	_, missing := validation.Covers(role.Rules, install.AgentRules())
+	_, missing := validation.Covers(role.Rules, rbac.Agent())
 	for _, rule := range missing {
 		t.Errorf("kubernetes.yaml lacks %s on %s in the group %q", rule.Verbs, rule.Resources, rule.APIGroups)
 	}

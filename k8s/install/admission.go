@@ -7,6 +7,7 @@ import (
 
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/naming"
+	"causeway/k8s/install/progress"
 	"causeway/k8s/newnodes"
 	"causeway/k8s/nodecidrs"
 )
@@ -19,11 +20,11 @@ func isAdmission(e kube.Entry) bool {
 
 // supported removes the admission policy if the cluster is known to be too old
 // for it, and reports that.
-func (c *apiClient) supported(ctx context.Context, all []kube.Entry, report func(Step)) []kube.Entry {
+func (c *apiClient) supported(ctx context.Context, all []kube.Entry, report func(progress.Step)) []kube.Entry {
 	if !c.OlderThan(ctx, naming.AdmissionSince) {
 		return all
 	}
-	report(Step{Object: "ValidatingAdmissionPolicy " + ReaderName, Did: Left, Text: fmt.Sprintf(
+	report(progress.Step{Object: "ValidatingAdmissionPolicy " + ReaderName, Did: progress.Left, Text: fmt.Sprintf(
 		"warning: not installed, as it requires Kubernetes %s; "+
 			"without it, users with the ClusterRole %s can disrupt each other and fill the cluster's etcd, "+
 			"and agents cannot remove a node pool's startup taint or the condition NetworkUnavailable",

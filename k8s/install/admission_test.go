@@ -21,6 +21,7 @@ import (
 	"causeway/internal/dev/testenv"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/sample"
+	"causeway/k8s/install/progress"
 	"causeway/k8s/relay"
 )
 
@@ -30,7 +31,7 @@ func installed(t *testing.T) (*controlPlane, *testClient) {
 	cp := startControlPlane(t)
 	c, err := openTest(cp.admin)
 	if err == nil {
-		err = c.Install(t.Context(), sample.Minimal(), Settings{Report: func(Step) {}})
+		err = c.Install(t.Context(), sample.Minimal(), Settings{Report: func(progress.Step) {}})
 	}
 	if err != nil {
 		t.Fatal(err)

@@ -11,33 +11,13 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/progress"
 )
-
-// Outcomes for an object.
-const (
-	Created    = "created"
-	Configured = "configured"
-	Unchanged  = "unchanged"
-	Deleted    = "deleted"
-	Left       = "left"
-	Ready      = "ready"
-	Waiting    = "waiting"
-)
-
-// Step is the human-readable outcome for one object.
-type Step struct {
-	// Object is the kind and name, such as "DaemonSet
-	// causeway-system/causeway-agent".
-	Object string `json:"object"`
-	Did    string `json:"did"`
-	// Text holds optional details.
-	Text string `json:"text,omitempty"`
-}
 
 // apply creates or updates all objects and reports each outcome. It detects
 // field ownership conflicts before changing anything, and force takes those
 // fields over. With dry, it changes nothing.
-func (c *apiClient) apply(ctx context.Context, all []kube.Entry, force, dry bool, report func(Step)) error {
+func (c *apiClient) apply(ctx context.Context, all []kube.Entry, force, dry bool, report func(progress.Step)) error {
 	before := make([]*unstructured.Unstructured, len(all))
 	var conflicts error
 	for i, e := range all {
@@ -60,7 +40,7 @@ func (c *apiClient) apply(ctx context.Context, all []kube.Entry, force, dry bool
 			continue
 		}
 		if dry {
-			report(Step{Object: e.String(), Did: applyOutcome(has, after), Text: kube.Differences(has, after)})
+			report(progress.Step{Object: e.String(), Did: applyOutcome(has, after), Text: kube.Differences(has, after)})
 		}
 	}
 	if conflicts != nil {
@@ -69,7 +49,7 @@ func (c *apiClient) apply(ctx context.Context, all []kube.Entry, force, dry bool
 	for i, e := range all {
 		if dry {
 			if before[i] == nil {
-				report(Step{Object: e.String(), Did: Created})
+				report(progress.Step{Object: e.String(), Did: progress.Created})
 			}
 			continue
 		}
@@ -77,7 +57,7 @@ func (c *apiClient) apply(ctx context.Context, all []kube.Entry, force, dry bool
 		if err != nil {
 			return c.Explain(e, err)
 		}
-		step := Step{Object: e.String(), Did: Created}
+		step := progress.Step{Object: e.String(), Did: progress.Created}
 		if before[i] != nil {
 			step.Did = applyOutcome(before[i], after)
 		}
@@ -90,7 +70,7 @@ func (c *apiClient) apply(ctx context.Context, all []kube.Entry, force, dry bool
 // controllers.
 func applyOutcome(before, after *unstructured.Unstructured) string {
 	if reflect.DeepEqual(kube.Stripped(before), kube.Stripped(after)) {
-		return Unchanged
+		return progress.Unchanged
 	}
-	return Configured
+	return progress.Configured
 }

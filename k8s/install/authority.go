@@ -18,11 +18,12 @@ import (
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/naming"
 	"causeway/k8s/install/options"
+	"causeway/k8s/install/progress"
 )
 
 // ensureAuthority creates the CA unless one exists, whoever created it. With
 // dry, it creates nothing.
-func (c *Cluster) ensureAuthority(ctx context.Context, o options.Options, dry bool, report func(Step)) error {
+func (c *Cluster) ensureAuthority(ctx context.Context, o options.Options, dry bool, report func(progress.Step)) error {
 	name := "Secret " + o.Namespace + "/" + AuthorityName
 	has, err := kube.Get[corev1.Secret](ctx, c.api, o.Namespace, AuthorityName)
 	switch {
@@ -35,11 +36,11 @@ func (c *Cluster) ensureAuthority(ctx context.Context, o options.Options, dry bo
 				"restore them from a backup, or delete the Secret while the controller runs, which restores it",
 				name, naming.AuthorityCert, naming.AuthorityKey, err)
 		}
-		report(Step{Object: name, Did: Unchanged})
+		report(progress.Step{Object: name, Did: progress.Unchanged})
 		return nil
 	}
 	if dry {
-		report(Step{Object: name, Did: Created})
+		report(progress.Step{Object: name, Did: progress.Created})
 		return nil
 	}
 	authority, err := pki.NewAuthority(o.ClusterName, time.Now())
@@ -53,14 +54,14 @@ func (c *Cluster) ensureAuthority(ctx context.Context, o options.Options, dry bo
 	if _, err := kube.Create(ctx, c.api, secret); err != nil {
 		return fmt.Errorf("%s: %w", name, err)
 	}
-	report(Step{Object: name, Did: Created})
+	report(progress.Step{Object: name, Did: progress.Created})
 	return nil
 }
 
 // checkAuthority rejects a new CA beside existing data, whose agents and peers trust
 // only the old one.
 func (c *apiClient) checkAuthority(ctx context.Context, namespace string) error {
-	if secret, err := findObject[corev1.Secret](ctx, c, namespace, AuthorityName); secret != nil || err != nil {
+	if secret, err := kube.Find[corev1.Secret](ctx, c.Client, namespace, AuthorityName); secret != nil || err != nil {
 		return err
 	}
 	store, err := c.keeper(namespace).Survey(ctx)
@@ -109,14 +110,14 @@ const restartedAt = "kubectl.kubernetes.io/restartedAt"
 // credentials, it must already be stored in etcd. The pods of etcd and the controller
 // are replaced immediately, because those with certificates from different CAs do
 // not trust each other. Agents then restart as in an upgrade.
-func (c *Cluster) ReplaceAuthority(ctx context.Context, o options.Options, a *pki.Authority, report func(Step)) error {
+func (c *Cluster) ReplaceAuthority(ctx context.Context, o options.Options, a *pki.Authority, report func(progress.Step)) error {
 	secret := &corev1.Secret{Namespace: o.Namespace, Name: AuthorityName}
 	if err := patchObject(ctx, c.api, secret, map[string]any{
 		"data": map[string][]byte{naming.AuthorityCert: a.CertPEM(), naming.AuthorityKey: a.KeyPEM()},
 	}); err != nil {
 		return err
 	}
-	report(Step{Object: "Secret " + o.Namespace + "/" + AuthorityName, Did: Configured})
+	report(progress.Step{Object: "Secret " + o.Namespace + "/" + AuthorityName, Did: progress.Configured})
 	members, err := kube.List[corev1.Pod](ctx, c.api, o.Namespace, metav1.ListOptions{
 		LabelSelector: naming.LabelComponent + " in (" + naming.StoreComponent + "," + naming.ControllerComponent + ")",
 	})

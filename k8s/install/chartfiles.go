@@ -10,6 +10,7 @@ import (
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/valuesfile"
 	"causeway/k8s/install/options"
+	"causeway/k8s/install/rbac"
 	"causeway/k8s/relay"
 	"causeway/observe/dashboards"
 )
@@ -78,14 +79,14 @@ func addTables(files map[string][]byte) error {
 	}
 
 	for name, value := range map[string]any{
-		"agent-rules":         AgentRules(),
-		"envoy-rules":         envoyRules(),
-		"controller-rules":    ControllerRules(false),
-		"gateway-rules":       gatewayRules(),
+		"agent-rules":         rbac.Agent(),
+		"envoy-rules":         rbac.Envoy(),
+		"controller-rules":    rbac.Controller(false),
+		"gateway-rules":       rbac.Gateway(),
 		"closure-rules":       closureRules(),
 		"sweep-rules":         sweeperRules(),
 		"crd-names":           crdNames,
-		"gateway-crd-names":   gatewayCRDNames(),
+		"gateway-crd-names":   rbac.GatewayCRDNames(),
 		"agent-affinity":      supportedNodeAffinity(),
 		"startup-tolerations": chart.StoreTolerations,
 	} {

@@ -16,6 +16,7 @@ import (
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/podnetwork"
 	"causeway/k8s/install/options"
+	"causeway/k8s/install/progress"
 )
 
 // minimumVersion is the oldest tested Kubernetes. The objects use only older
@@ -78,7 +79,7 @@ func (pf preflight) checkPermissions(ctx context.Context, o options.Options) err
 	}
 	type right struct{ verb, group, resource, namespace string }
 	wanted := []right{{"create", "", "secrets", o.Namespace}, {"get", "", "secrets", o.Namespace}}
-	for _, e := range pf.api.supported(ctx, all, func(Step) {}) {
+	for _, e := range pf.api.supported(ctx, all, func(progress.Step) {}) {
 		for _, verb := range []string{"get", "create", "patch"} {
 			r := right{verb, e.Resource().Group, e.Resource().Resource, e.GetNamespace()}
 			if !slices.Contains(wanted, r) {

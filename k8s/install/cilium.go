@@ -16,6 +16,7 @@ import (
 	"causeway/internal/cilium"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/options"
+	"causeway/k8s/install/progress"
 )
 
 const (
@@ -164,7 +165,7 @@ func (a *ciliumAgents) warnings(cluster string) []string {
 
 // withoutCiliumCRDs removes the cilium.io CRDs if the cluster runs Cilium. Its
 // operator owns them, even those that it has not created.
-func (m crdManager) withoutCiliumCRDs(ctx context.Context, all []kube.Entry, report func(Step)) ([]kube.Entry, error) {
+func (m crdManager) withoutCiliumCRDs(ctx context.Context, all []kube.Entry, report func(progress.Step)) ([]kube.Entry, error) {
 	found, err := m.detector.findCilium(ctx)
 	if found == nil {
 		return all, err
@@ -172,7 +173,7 @@ func (m crdManager) withoutCiliumCRDs(ctx context.Context, all []kube.Entry, rep
 	return slices.DeleteFunc(all, func(e kube.Entry) bool {
 		theirs := strings.HasSuffix(e.GetName(), ciliumSuffix)
 		if theirs {
-			report(Step{Object: e.String(), Did: Left, Text: "managed by Cilium"})
+			report(progress.Step{Object: e.String(), Did: progress.Left, Text: "managed by Cilium"})
 		}
 		return theirs
 	}), nil

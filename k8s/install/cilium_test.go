@@ -9,6 +9,7 @@ import (
 
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/options"
+	"causeway/k8s/install/progress"
 )
 
 // ciliumCluster has a DaemonSet of that name and a cilium-config with the data.
@@ -95,7 +96,7 @@ func TestCiliumsMCSNeedsStandbyAndCurrentCRDs(t *testing.T) {
 // On AKS and GKE, Cilium lacks some of its CRDs.
 func TestCiliumKeepsItsCRDs(t *testing.T) {
 	for daemonSet, want := range map[string]bool{"anetd": false, "kindnet": true} {
-		apply, err := ciliumCluster(t, daemonSet, "", "", nil).crds.definitionsToApply(t.Context(), func(Step) {},
+		apply, err := ciliumCluster(t, daemonSet, "", "", nil).crds.definitionsToApply(t.Context(), func(progress.Step) {},
 			installedByUs)
 		got := slices.ContainsFunc(apply, func(e kube.Entry) bool { return strings.HasSuffix(e.GetName(), ciliumSuffix) })
 		if err != nil || got != want || len(apply) == 0 {

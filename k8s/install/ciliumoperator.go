@@ -21,6 +21,7 @@ import (
 	"causeway/k8s"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/options"
+	"causeway/k8s/install/progress"
 	"causeway/k8s/watch"
 	"causeway/lb"
 )
@@ -182,7 +183,7 @@ func (m *CiliumOperator) Release(ctx context.Context) error {
 // headless derived Services, and its EndpointSlices of exported and remote pods. It leaves
 // them behind even when ClusterMesh is disabled. Causeway has its own.
 func (m *CiliumOperator) RemoveStale(ctx context.Context) error {
-	s := sweeper{m.api, func(Step) {}}
+	s := sweeper{m.api, func(progress.Step) {}}
 	services := query{kind: kinds.Named("Service"), labels: v1beta1.LabelServiceName}
 	copies := query{
 		kind:   kinds.Named("EndpointSlice"),

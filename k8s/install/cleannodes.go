@@ -23,6 +23,7 @@ import (
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/naming"
 	"causeway/k8s/install/options"
+	"causeway/k8s/install/progress"
 )
 
 // cleanPatience is how long a cleanup waits for another node to finish. It allows
@@ -34,16 +35,16 @@ const cleanPatience = 90 * time.Second
 // o needs only the namespace and the image; without a mode, that
 // and the CNI directories are detected. It changes nothing while agents are installed, in any
 // namespace. It reports the nodes that it cannot clean, and does not fail for them.
-func (c *Cluster) CleanNodes(ctx context.Context, o options.Options, report func(Step)) error {
+func (c *Cluster) CleanNodes(ctx context.Context, o options.Options, report func(progress.Step)) error {
 	return cleanNodes(ctx, c, o, false, report)
 }
 
 // PurgeNodes is [Cluster.CleanNodes], and also deletes the nodes' keys and credentials.
-func PurgeNodes(ctx context.Context, c *Cluster, o options.Options, report func(Step)) error {
+func PurgeNodes(ctx context.Context, c *Cluster, o options.Options, report func(progress.Step)) error {
 	return cleanNodes(ctx, c, o, true, report)
 }
 
-func cleanNodes(ctx context.Context, c *Cluster, o options.Options, purge bool, report func(Step)) error {
+func cleanNodes(ctx context.Context, c *Cluster, o options.Options, purge bool, report func(progress.Step)) error {
 	return c.unlessInstalled(ctx, report, func() error {
 		if o.Mode == "" {
 			o.Mode = options.ModeCNI // --if-other recognizes a chained node.
@@ -73,7 +74,7 @@ func cleanNodes(ctx context.Context, c *Cluster, o options.Options, purge bool, 
 // CleanRelease is CleanNodes for the chart's post-delete hook, which runs image. It
 // also removes what the controller has left in Kubernetes. Routes stay in etcd's data
 // until the next installation's controller replaces them.
-func (c *Cluster) CleanRelease(ctx context.Context, namespace, image string, report func(Step)) error {
+func (c *Cluster) CleanRelease(ctx context.Context, namespace, image string, report func(progress.Step)) error {
 	return c.unlessInstalled(ctx, report, func() error {
 		c.markPeeringsUninstalled(ctx, report)
 		o, err := c.Installed(ctx, namespace)
@@ -95,13 +96,13 @@ func (c *Cluster) CleanRelease(ctx context.Context, namespace, image string, rep
 
 // unlessInstalled protects a running installation from the cleanup of a release
 // that was rejected because of it.
-func (c *Cluster) unlessInstalled(ctx context.Context, report func(Step), clean func() error) error {
+func (c *Cluster) unlessInstalled(ctx context.Context, report func(progress.Step), clean func() error) error {
 	namespaces, err := c.agentNamespaces(ctx)
 	if err != nil {
 		return err
 	}
 	if len(namespaces) > 0 {
-		report(Step{Object: "nodes", Did: Left, Text: "agents are installed in the namespace " + namespaces[0]})
+		report(progress.Step{Object: "nodes", Did: progress.Left, Text: "agents are installed in the namespace " + namespaces[0]})
 		return nil
 	}
 	return clean()
@@ -141,7 +142,7 @@ type nodeCleaner struct {
 	api      *apiClient
 	rollouts rolloutWaiter
 	o        options.Options
-	report   func(Step)
+	report   func(progress.Step)
 
 	set kube.Entry
 	// complete means that finish has removed the datapath from all nodes.
@@ -173,7 +174,7 @@ func (nc *nodeCleaner) start(ctx context.Context, plan chart.UndoPlan) error {
 	}
 	nc.set = all[0]
 	// An interrupted uninstall may have left it terminating.
-	if old, _ := findObject[appsv1.DaemonSet](ctx, nc.api, nc.o.Namespace, undoName); old != nil &&
+	if old, _ := kube.Find[appsv1.DaemonSet](ctx, nc.api.Client, nc.o.Namespace, undoName); old != nil &&
 		old.DeletionTimestamp != nil {
 		if err := nc.stop(ctx); err != nil {
 			return err
@@ -301,7 +302,7 @@ func (nc *nodeCleaner) await(ctx context.Context, steps int) (p cleanProgress, c
 		case len(p.done) > done:
 			done = len(p.done)
 			since = time.Now()
-			nc.report(Step{Object: nc.set.String(), Did: Waiting, Text: fmt.Sprintf("step %d of %d: %d of %d nodes",
+			nc.report(progress.Step{Object: nc.set.String(), Did: progress.Waiting, Text: fmt.Sprintf("step %d of %d: %d of %d nodes",
 				steps, undoSteps, done, done+len(p.pending)+p.missing)})
 		case time.Since(since) > cleanPatience:
 			why, err := nc.rollouts.diagnose(ctx, nc.set, naming.UndoComponent)
@@ -326,9 +327,9 @@ func (nc *nodeCleaner) finish(ctx context.Context) error {
 		remains[text] = append(remains[text], pod.Spec.NodeName)
 	}
 	for _, text := range slices.Sorted(maps.Keys(remains)) {
-		step := Step{Object: summarizeNodes(remains[text]), Did: Left, Text: text}
+		step := progress.Step{Object: summarizeNodes(remains[text]), Did: progress.Left, Text: text}
 		if text == "" {
-			step.Did = Ready
+			step.Did = progress.Ready
 			step.Text = "cleaned"
 		}
 		nc.report(step)
@@ -343,24 +344,22 @@ func (nc *nodeCleaner) finish(ctx context.Context) error {
 		nc.warn(ctx, nodeOf(&p.pending[i]), cause)
 	}
 	if p.missing > 0 {
-		nc.report(Step{Object: "nodes", Did: Left, Text: "warning: not all are cleaned: " + cause})
+		nc.report(progress.Step{Object: "nodes", Did: progress.Left, Text: "warning: not all are cleaned: " + cause})
 	}
 	return nc.stop(ctx)
 }
-
-const reasonNotRemoved = "CausewayNotRemoved"
 
 // warn reports a node that was not cleaned, also in an Event, which outlasts the
 // log of a hook.
 func (nc *nodeCleaner) warn(ctx context.Context, node, cause string) {
 	text := fmt.Sprintf("not cleaned (%s): Causeway's CNI configuration and datapath remain, and new pods may not "+
 		"start there: replace the node, or run clustermesh uninstall when it works again", cause)
-	nc.report(Step{Object: "node " + node, Did: Left, Text: "warning: " + text})
+	nc.report(progress.Step{Object: "node " + node, Did: progress.Left, Text: "warning: " + text})
 	now := metav1.Now()
 	_, _ = kube.Create(ctx, nc.api, &corev1.Event{ // The report has it too.
 		GenerateName: "causeway-uninstall.", Namespace: metav1.NamespaceDefault,
 		InvolvedObject: corev1.ObjectReference{APIVersion: "v1", Kind: "Node", Name: node},
-		Type:           corev1.EventTypeWarning, Reason: reasonNotRemoved, Message: text,
+		Type:           corev1.EventTypeWarning, Reason: naming.ReasonNotRemoved, Message: text,
 		Source: corev1.EventSource{Component: "causeway"}, FirstTimestamp: now, LastTimestamp: now, Count: 1,
 	})
 }
@@ -379,7 +378,7 @@ func (nc *nodeCleaner) stop(ctx context.Context) error {
 	defer cancel()
 	err := nc.api.delete(ctx, nc.set, nc.report)
 	if err != nil && ctx.Err() != nil {
-		nc.report(Step{Object: nc.set.String(), Did: Left, Text: "warning: its pods are still terminating"})
+		nc.report(progress.Step{Object: nc.set.String(), Did: progress.Left, Text: "warning: its pods are still terminating"})
 		return nil
 	}
 	return err
@@ -427,15 +426,15 @@ func (nc *nodeCleaner) removeTaints(ctx context.Context) error {
 			case apierrors.IsConflict(err):
 				again = true
 			case err != nil:
-				nc.report(Step{Object: "node " + nodes[i].Name, Did: Left, Text: "warning: " + err.Error()})
+				nc.report(progress.Step{Object: "node " + nodes[i].Name, Did: progress.Left, Text: "warning: " + err.Error()})
 			case len(removed) > 0:
 				untainted = append(untainted, nodes[i].Name)
 			}
 		}
 	}
 	if len(untainted) > 0 {
-		nc.report(Step{
-			Object: "startup taint of " + summarizeNodes(untainted), Did: Deleted,
+		nc.report(progress.Step{
+			Object: "startup taint of " + summarizeNodes(untainted), Did: progress.Deleted,
 			Text: "if a node pool sets it, remove it there too, or new nodes will run no pods",
 		})
 	}

@@ -19,6 +19,7 @@ import (
 	"causeway/k8s/install/internal/chart"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/options"
+	"causeway/k8s/install/progress"
 	"causeway/lb/gateway"
 )
 
@@ -38,7 +39,7 @@ func (c *Cluster) removeDisabled(ctx context.Context, has *options.Options, want
 	}
 	if s.DryRun {
 		for _, e := range gone {
-			s.Report(Step{Object: e.String(), Did: Deleted})
+			s.Report(progress.Step{Object: e.String(), Did: progress.Deleted})
 		}
 		return nil
 	}
@@ -57,7 +58,7 @@ func (c *Cluster) removeDisabled(ctx context.Context, has *options.Options, want
 
 // stopGateway deletes the controller and its generated Services. The next controller replaces its
 // rows in one step, so the access controls of Services never lapse.
-func (c *apiClient) stopGateway(ctx context.Context, namespace string, report func(Step)) error {
+func (c *apiClient) stopGateway(ctx context.Context, namespace string, report func(progress.Step)) error {
 	if err := c.delete(ctx, controllerDeployment(namespace), report); err != nil {
 		return err
 	}
@@ -87,7 +88,7 @@ func obsoleteObjects(has, wanted options.Options) ([]kube.Entry, error) {
 
 // cleanUp stops the controller and runs the cleanup Job. It does nothing if the
 // controller's permissions are already gone.
-func (c *Cluster) cleanUp(ctx context.Context, o options.Options, report func(Step)) error {
+func (c *Cluster) cleanUp(ctx context.Context, o options.Options, report func(progress.Step)) error {
 	job, err := chart.CleanupJob(o)
 	if err != nil {
 		return err
@@ -111,11 +112,11 @@ func (c *Cluster) cleanUp(ctx context.Context, o options.Options, report func(St
 }
 
 // waitForJob returns errCleanup, with the last known cause, if the Job fails.
-func (rw rolloutWaiter) waitForJob(ctx context.Context, job kube.Entry, report func(Step)) error {
+func (rw rolloutWaiter) waitForJob(ctx context.Context, job kube.Entry, report func(progress.Step)) error {
 	// A Job that runs out of time deletes its pods, and the cause with them.
 	cause := ""
-	err := rw.waitFor(ctx, job, func(s Step) {
-		if s.Did == Waiting {
+	err := rw.waitFor(ctx, job, func(s progress.Step) {
+		if s.Did == progress.Waiting {
 			cause = s.Text
 		}
 		report(s)
@@ -138,10 +139,10 @@ func jobProgress(job *unstructured.Unstructured) (text string, done bool, err er
 
 // uninstallController cleans up after the controller. A broken installation
 // must remain removable, so a failed Job is only a warning.
-func (c *Cluster) uninstallController(ctx context.Context, o options.Options, report func(Step)) error {
+func (c *Cluster) uninstallController(ctx context.Context, o options.Options, report func(progress.Step)) error {
 	err := c.cleanUp(ctx, o, report)
 	if errors.Is(err, errCleanup) {
-		report(Step{Object: "routes", Did: Left, Text: "warning: " + err.Error()})
+		report(progress.Step{Object: "routes", Did: progress.Left, Text: "warning: " + err.Error()})
 	} else if err != nil {
 		return err
 	}
@@ -151,7 +152,7 @@ func (c *Cluster) uninstallController(ctx context.Context, o options.Options, re
 
 // releaseServices deletes the selected Services that are generated, and takes the pool's addresses
 // from the others. It does not wait for a cloud's load balancers to be deleted.
-func (c *apiClient) releaseServices(ctx context.Context, selects func(*corev1.Service) bool, report func(Step)) error {
+func (c *apiClient) releaseServices(ctx context.Context, selects func(*corev1.Service) bool, report func(progress.Step)) error {
 	return retry.RetryOnConflict(retry.DefaultBackoff, func() error {
 		services, err := kube.List[corev1.Service](ctx, c, metav1.NamespaceAll, metav1.ListOptions{})
 		if err != nil {
@@ -166,7 +167,7 @@ func (c *apiClient) releaseServices(ctx context.Context, selects func(*corev1.Se
 	})
 }
 
-func (c *apiClient) releaseService(ctx context.Context, s *corev1.Service, report func(Step)) error {
+func (c *apiClient) releaseService(ctx context.Context, s *corev1.Service, report func(progress.Step)) error {
 	object := "Service " + s.Namespace + "/" + s.Name
 	var request *rest.Request
 	switch released := pool.WithAddresses(s, nil, time.Now()); {
@@ -184,7 +185,7 @@ func (c *apiClient) releaseService(ctx context.Context, s *corev1.Service, repor
 	if err != nil && !apierrors.IsNotFound(err) {
 		return fmt.Errorf("the API server %s: delete %s: %w", c.Host, object, err)
 	}
-	report(Step{Object: object, Did: Deleted})
+	report(progress.Step{Object: object, Did: progress.Deleted})
 	return nil
 }
 

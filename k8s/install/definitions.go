@@ -18,6 +18,7 @@ import (
 
 	"causeway/k8s/install/internal/crds"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/progress"
 	"causeway/k8s/relay"
 )
 
@@ -33,12 +34,12 @@ func definitions() ([]kube.Entry, error) { return kube.ParseDocuments(CRDs()) }
 
 // CRDs is like the function CRDs, but omits and reports those that other
 // software has installed in this cluster, or that are newer there.
-func (c *Cluster) CRDs(ctx context.Context, report func(Step)) ([]byte, error) {
+func (c *Cluster) CRDs(ctx context.Context, report func(progress.Step)) ([]byte, error) {
 	apply, err := c.crds.definitionsToApply(ctx, report, func(has *unstructured.Unstructured) bool {
 		if strings.HasSuffix(has.GetName(), ciliumSuffix) {
 			return isCiliumSubstitute(has)
 		}
-		return specManagedBy(has, kube.FieldManager, "kubectl")
+		return kube.SpecManagedBy(has, kube.FieldManager, "kubectl")
 	})
 	if err != nil {
 		return nil, err
@@ -50,7 +51,7 @@ func (c *Cluster) CRDs(ctx context.Context, report func(Step)) ([]byte, error) {
 // Those outside Causeway's own API group are shared with other software, so an
 // existing one is only updated if ours accepts it.
 func (m crdManager) definitionsToApply(
-	ctx context.Context, report func(Step), ours func(*unstructured.Unstructured) bool,
+	ctx context.Context, report func(progress.Step), ours func(*unstructured.Unstructured) bool,
 ) ([]kube.Entry, error) {
 	all, err := definitions()
 	if err != nil {
@@ -63,7 +64,7 @@ func (m crdManager) definitionsToApply(
 }
 
 func (m crdManager) applicable(
-	ctx context.Context, all []kube.Entry, report func(Step), ours func(*unstructured.Unstructured) bool,
+	ctx context.Context, all []kube.Entry, report func(progress.Step), ours func(*unstructured.Unstructured) bool,
 ) (apply []kube.Entry, err error) {
 	for _, e := range all {
 		has, err := m.api.Resource(e).Get(ctx, e.GetName(), metav1.GetOptions{})
@@ -73,9 +74,9 @@ func (m crdManager) applicable(
 		case err != nil:
 			return nil, m.api.Explain(e, err)
 		case !inOwnGroup(has) && !ours(has):
-			report(Step{Object: e.String(), Did: Left, Text: "managed by other software"})
+			report(progress.Step{Object: e.String(), Did: progress.Left, Text: "managed by other software"})
 		case newer(has, e.Unstructured):
-			report(Step{Object: e.String(), Did: Left, Text: "it is newer"})
+			report(progress.Step{Object: e.String(), Did: progress.Left, Text: "it is newer"})
 		default:
 			apply = append(apply, e)
 		}
@@ -86,7 +87,7 @@ func (m crdManager) applicable(
 // removeDefinitions deletes or reports Causeway's CRDs on uninstall. Deleting a
 // CRD deletes its objects, so that requires purge unless there are none. MCS-API's
 // CRDs always require it, since CoreDNS may not become ready without them.
-func (m crdManager) removeDefinitions(ctx context.Context, purge bool, report func(Step)) error {
+func (m crdManager) removeDefinitions(ctx context.Context, purge bool, report func(progress.Step)) error {
 	all, err := definitions()
 	if err != nil {
 		return err
@@ -105,7 +106,7 @@ func (m crdManager) removeDefinitions(ctx context.Context, purge bool, report fu
 			case err != nil:
 				return m.api.Explain(e, err)
 			case purge || installedByUs(has):
-				report(Step{Object: e.String(), Did: Left, Text: user + " uses MCS-API"})
+				report(progress.Step{Object: e.String(), Did: progress.Left, Text: user + " uses MCS-API"})
 			}
 		}
 	}
@@ -115,7 +116,7 @@ func (m crdManager) removeDefinitions(ctx context.Context, purge bool, report fu
 	return m.removeGatewayDefinitions(ctx, purge, report)
 }
 
-func (m crdManager) removeEach(ctx context.Context, all []kube.Entry, purge bool, report func(Step)) error {
+func (m crdManager) removeEach(ctx context.Context, all []kube.Entry, purge bool, report func(progress.Step)) error {
 	for _, e := range all {
 		has, err := m.api.Resource(e).Get(ctx, e.GetName(), metav1.GetOptions{})
 		switch {
@@ -128,9 +129,9 @@ func (m crdManager) removeEach(ctx context.Context, all []kube.Entry, purge bool
 		case isCiliumSubstitute(has):
 			err = m.removeIfUnused(ctx, e, report)
 		case installedByUs(has) && onlyManagedByUs(has):
-			report(Step{Object: e.String(), Did: Left, Text: "--purge deletes it"})
+			report(progress.Step{Object: e.String(), Did: progress.Left, Text: "--purge deletes it"})
 		case installedByUs(has):
-			report(Step{Object: e.String(), Did: Left, Text: "other software has labeled or annotated it"})
+			report(progress.Step{Object: e.String(), Did: progress.Left, Text: "other software has labeled or annotated it"})
 		}
 		if err != nil {
 			return err
@@ -141,7 +142,7 @@ func (m crdManager) removeEach(ctx context.Context, all []kube.Entry, purge bool
 
 // removeIfUnused deletes a cilium.io CRD that has no objects, or else warns.
 // Before 1.18, Cilium's operator fails on a CiliumCIDRGroup stored as v2.
-func (m crdManager) removeIfUnused(ctx context.Context, e kube.Entry, report func(Step)) error {
+func (m crdManager) removeIfUnused(ctx context.Context, e kube.Entry, report func(progress.Step)) error {
 	resource := schema.ParseGroupResource(e.GetName()).WithVersion("v2")
 	objects, err := m.api.Dynamic.Resource(resource).List(ctx, metav1.ListOptions{Limit: 1})
 	if err == nil && len(objects.Items) == 0 {
@@ -151,7 +152,7 @@ func (m crdManager) removeIfUnused(ctx context.Context, e kube.Entry, report fun
 	if err != nil {
 		reason = fmt.Sprintf("its objects cannot be listed (%v)", err)
 	}
-	report(Step{Object: e.String(), Did: Left, Text: fmt.Sprintf(
+	report(progress.Step{Object: e.String(), Did: progress.Left, Text: fmt.Sprintf(
 		"warning: %s; before installing Cilium 1.17 or older, save them and run kubectl delete crd %s",
 		reason, e.GetName())})
 	return nil
@@ -170,24 +171,8 @@ func isCiliumSubstitute(o *unstructured.Unstructured) bool {
 	return err == nil && strings.HasSuffix(o.GetName(), ciliumSuffix) && bytes.Contains(spec, []byte("Causeway"))
 }
 
-func installedByUs(o *unstructured.Unstructured) bool { return specManagedBy(o, kube.FieldManager) }
-
-// specManagedBy reports whether an object's spec has field managers, and only
-// the given ones. Labels and annotations, such as Argo CD's, are not ownership.
-func specManagedBy(o *unstructured.Unstructured, managers ...string) (managed bool) {
-	for _, f := range o.GetManagedFields() {
-		var fields map[string]json.RawMessage
-		if text, err := json.Marshal(f.FieldsV1); err != nil || json.Unmarshal(text, &fields) != nil {
-			return false
-		}
-		if fields["f:spec"] != nil && f.Subresource == "" {
-			managed = slices.Contains(managers, f.Manager)
-			if !managed {
-				return false
-			}
-		}
-	}
-	return managed
+func installedByUs(o *unstructured.Unstructured) bool {
+	return kube.SpecManagedBy(o, kube.FieldManager)
 }
 
 // onlyManagedByUs reports whether nobody else has set any field outside the status.

@@ -24,6 +24,7 @@ import (
 	"causeway/k8s"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/sample"
+	"causeway/k8s/install/progress"
 	"causeway/k8s/relay"
 	"causeway/k8s/watch"
 	"causeway/lb"
@@ -78,7 +79,7 @@ func TestCRDLifecycle(t *testing.T) {
 	must(c.api.Resource(policy).Create(ctx, policy.Unstructured, metav1.CreateOptions{}))
 
 	var steps stepLog
-	report := func(s Step) { steps = append(steps, s) }
+	report := func(s progress.Step) { steps = append(steps, s) }
 	expect := func(command string, want map[string]string) {
 		t.Helper()
 		for name, want := range want {
@@ -89,7 +90,7 @@ func TestCRDLifecycle(t *testing.T) {
 		steps = nil
 	}
 	must(nil, c.Install(ctx, sample.Minimal(), Settings{Report: report}))
-	expect("upgrade", map[string]string{queries: Configured, unused: Configured, foreign: Left})
+	expect("upgrade", map[string]string{queries: progress.Configured, unused: progress.Configured, foreign: progress.Left})
 
 	text, err := c.CRDs(ctx, report)
 	must(nil, err)
@@ -98,13 +99,13 @@ func TestCRDLifecycle(t *testing.T) {
 			t.Errorf("crds: %s printed: %v", e, printed)
 		}
 	}
-	expect("crds", map[string]string{foreign: Left})
+	expect("crds", map[string]string{foreign: progress.Left})
 
 	must(nil, c.Uninstall(ctx, DefaultNamespace, false, report))
-	if !slices.ContainsFunc(steps, func(s Step) bool { return strings.Contains(s.Text, "kubectl delete crd "+inUse) }) {
+	if !slices.ContainsFunc(steps, func(s progress.Step) bool { return strings.Contains(s.Text, "kubectl delete crd "+inUse) }) {
 		t.Errorf("no warning in %v", steps)
 	}
-	expect("uninstall", map[string]string{queries: Deleted, unused: Deleted, inUse: Left, foreign: ""})
+	expect("uninstall", map[string]string{queries: progress.Deleted, unused: progress.Deleted, inUse: progress.Left, foreign: ""})
 	must(c.api.Resource(policy).Get(ctx, "kept", metav1.GetOptions{}))
 	must(crds.Get(ctx, foreign, metav1.GetOptions{}))
 }
@@ -163,7 +164,7 @@ func testAbsentCRDs(t *testing.T, cp *controlPlane, c *testClient) {
 	defer stop()
 	for round := range 2 { // absent from the start, then deleted while watched
 		for _, e := range all {
-			must(c.api.delete(ctx, e, func(Step) {}))
+			must(c.api.delete(ctx, e, func(progress.Step) {}))
 		}
 		if round == 0 {
 			running.Go(func() { source.Run(ctx) })
@@ -175,7 +176,7 @@ func testAbsentCRDs(t *testing.T, cp *controlPlane, c *testClient) {
 			return policies.Listed() && time.Since(*lastMiss.Load()) > 10*time.Second
 		})
 		watched.Clear()
-		must(c.api.apply(ctx, all, false, false, func(Step) {}))
+		must(c.api.apply(ctx, all, false, false, func(progress.Step) {}))
 		start := time.Now()
 		for _, e := range all {
 			resource, _, _ := strings.Cut(e.GetName(), ".")

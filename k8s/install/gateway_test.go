@@ -18,6 +18,8 @@ import (
 	"causeway/k8s/install/internal/naming"
 	"causeway/k8s/install/internal/sample"
 	"causeway/k8s/install/options"
+	"causeway/k8s/install/progress"
+	"causeway/k8s/install/rbac"
 )
 
 // The previous release's CLI rejects stored options that it does not know.
@@ -36,7 +38,7 @@ func TestUnusedGatewayIsNotStored(t *testing.T) {
 
 func TestOnlyTheGatewayListsSecrets(t *testing.T) {
 	getsOnly := func(rule rbacv1.PolicyRule) bool { return slices.Equal(rule.Verbs, []string{"get"}) }
-	for _, rule := range slices.Concat(AgentRules(), slices.DeleteFunc(ControllerRules(false), getsOnly)) {
+	for _, rule := range slices.Concat(rbac.Agent(), slices.DeleteFunc(rbac.Controller(false), getsOnly)) {
 		if slices.Contains(rule.Resources, "secrets") || slices.Contains(rule.Resources, "*") {
 			t.Errorf("%v", rule)
 		}
@@ -52,7 +54,7 @@ func TestRulesNameTheEmbeddedCRDs(t *testing.T) {
 	for _, e := range all {
 		names = append(names, e.GetName())
 	}
-	if want := slices.Sorted(slices.Values(gatewayCRDNames())); !slices.Equal(names, want) {
+	if want := slices.Sorted(slices.Values(rbac.GatewayCRDNames())); !slices.Equal(names, want) {
 		t.Errorf("embedded %q, want %q", names, want)
 	}
 }
@@ -62,7 +64,7 @@ func TestControllerProgress(t *testing.T) {
 		replicas, updated, ready int64
 		done                     bool
 	}{{2, 2, 2, true}, {2, 2, 1, false}, {3, 2, 2, false}, {3, 1, 3, false}} {
-		_, done, err := progress(&unstructured.Unstructured{Object: map[string]any{
+		_, done, err := rolloutProgress(&unstructured.Unstructured{Object: map[string]any{
 			"kind": "Deployment", "spec": map[string]any{"replicas": int64(2)},
 			"status": map[string]any{"replicas": c.replicas, "updatedReplicas": c.updated, "readyReplicas": c.ready},
 		}})
@@ -87,7 +89,7 @@ func TestGatewayCRDOwnership(t *testing.T) {
 		return crds[slices.IndexFunc(crds, func(e kube.Entry) bool { return e.GetName() == resource+"."+naming.GatewayGroup })]
 	}
 	var steps stepLog
-	report := func(s Step) { steps = append(steps, s) }
+	report := func(s progress.Step) { steps = append(steps, s) }
 	must := func(_ any, err error) {
 		t.Helper()
 		if err != nil {

@@ -15,6 +15,7 @@ import (
 	"causeway/k8s/install/internal/crds"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/naming"
+	"causeway/k8s/install/progress"
 	"causeway/lb/gateway"
 )
 
@@ -31,14 +32,14 @@ const (
 )
 
 // gatewayDefinitionsToApply is definitionsToApply for Gateway API's CRDs.
-func (m crdManager) gatewayDefinitionsToApply(ctx context.Context, report func(Step)) ([]kube.Entry, error) {
+func (m crdManager) gatewayDefinitionsToApply(ctx context.Context, report func(progress.Step)) ([]kube.Entry, error) {
 	all, err := kube.ParseDocuments(GatewayCRDs())
 	if err != nil {
 		return nil, err
 	}
 	if m.api.OlderThan(ctx, tlsRouteSince) {
-		report(Step{
-			Object: "CustomResourceDefinition " + tlsRouteCRD, Did: Left,
+		report(progress.Step{
+			Object: "CustomResourceDefinition " + tlsRouteCRD, Did: progress.Left,
 			Text: "warning: not installed, as it requires Kubernetes " + tlsRouteSince,
 		})
 		all = slices.DeleteFunc(all, func(e kube.Entry) bool { return e.GetName() == tlsRouteCRD })
@@ -92,7 +93,7 @@ func (m crdManager) otherGatewayClass(ctx context.Context) (string, error) {
 }
 
 // removeGatewayDefinitions deletes, with purge, the CRDs that only Causeway uses.
-func (m crdManager) removeGatewayDefinitions(ctx context.Context, purge bool, report func(Step)) error {
+func (m crdManager) removeGatewayDefinitions(ctx context.Context, purge bool, report func(progress.Step)) error {
 	all, err := kube.ParseDocuments(GatewayCRDs())
 	if err != nil {
 		return err
@@ -104,7 +105,7 @@ func (m crdManager) removeGatewayDefinitions(ctx context.Context, purge bool, re
 	if other == "" {
 		return m.removeEach(ctx, all, purge, report)
 	}
-	return m.removeEach(ctx, all, false, func(s Step) {
+	return m.removeEach(ctx, all, false, func(s progress.Step) {
 		s.Text = "GatewayClass " + other + " of another controller uses it"
 		report(s)
 	})

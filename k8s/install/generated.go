@@ -19,6 +19,8 @@ import (
 	"causeway/internal/kinds"
 	"causeway/k8s"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/progress"
+	"causeway/k8s/install/rbac"
 	"causeway/k8s/objects"
 	"causeway/lb"
 )
@@ -34,21 +36,21 @@ var writers = []string{k8s.ManagedBy, AgentName, ControllerName}
 // They must have stopped, or lost their permissions. All methods can be repeated.
 type sweeper struct {
 	api    *apiClient
-	report func(Step)
+	report func(progress.Step)
 }
 
 // sweeperRules are the permissions of removeMirrors and resetStatuses.
 func sweeperRules() []rbacv1.PolicyRule {
 	rules := []rbacv1.PolicyRule{
-		rule(discoveryv1.GroupName, []string{"endpointslices"}, "list", "delete"),
-		rule("", []string{"services"}, "list", "delete"),
-		rule(v1beta1.GroupName, []string{v1beta1.ServiceImportPluralName}, "update", "delete"),
-		rule(v1beta1.GroupName, []string{v1beta1.ServiceExportPluralName}, "list", "delete"),
+		rbac.Rule(discoveryv1.GroupName, []string{"endpointslices"}, "list", "delete"),
+		rbac.Rule("", []string{"services"}, "list", "delete"),
+		rbac.Rule(v1beta1.GroupName, []string{v1beta1.ServiceImportPluralName}, "update", "delete"),
+		rbac.Rule(v1beta1.GroupName, []string{v1beta1.ServiceExportPluralName}, "list", "delete"),
 	}
 	for all := statusKinds(); len(all) > 0; all = all.NotIn(all[0].Group) {
 		group := all[0].Group
-		rules = append(rules, rule(group, all.In(group).Resources(""), "list"),
-			rule(group, all.In(group).Resources("/status"), "update"))
+		rules = append(rules, rbac.Rule(group, all.In(group).Resources(""), "list"),
+			rbac.Rule(group, all.In(group).Resources("/status"), "update"))
 	}
 	return rules
 }
@@ -82,7 +84,7 @@ func (s sweeper) removeImports(ctx context.Context) error {
 		return o.GetAnnotations()[annotationDerived] == derivedName(o, o.GetName())
 	}
 	if err := s.deleteAll(ctx, imports, "ServiceImports", func(o *unstructured.Unstructured) bool {
-		return served(o) && specManagedBy(o, writers...)
+		return served(o) && kube.SpecManagedBy(o, writers...)
 	}); err != nil {
 		return err
 	}
@@ -166,7 +168,7 @@ func (s sweeper) deleteAll(ctx context.Context, q query, what string, ours func(
 		return err
 	})
 	if deleted > 0 {
-		s.report(Step{Object: what, Did: Deleted, Text: fmt.Sprint(deleted)})
+		s.report(progress.Step{Object: what, Did: progress.Deleted, Text: fmt.Sprint(deleted)})
 	}
 	return err
 }

@@ -15,12 +15,13 @@ import (
 
 	"causeway/k8s/install/internal/chart"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/internal/naming"
 	"causeway/k8s/install/options"
+	"causeway/k8s/install/progress"
 )
 
-// Helm adopts an existing object only if it has this label and these annotations.
+// Helm adopts an existing object only if it has naming.LabelManagedBy and these annotations.
 const (
-	labelManagedBy          = "app.kubernetes.io/managed-by"
 	annotationHelmRelease   = "meta.helm.sh/release-name"
 	annotationHelmNamespace = "meta.helm.sh/release-namespace"
 )
@@ -32,7 +33,7 @@ func (c *Cluster) Stored(ctx context.Context, namespace string) (*options.Option
 	if !errors.Is(err, ErrHelmRelease) {
 		return o, err
 	}
-	stored, err := findObject[corev1.ConfigMap](ctx, c.api, namespace, OptionsName)
+	stored, err := kube.Find[corev1.ConfigMap](ctx, c.api.Client, namespace, OptionsName)
 	if err != nil {
 		return nil, err
 	} else if stored == nil {
@@ -56,7 +57,7 @@ type Handover struct {
 
 // HandOver prepares the CLI's installation in a namespace for "helm install". It
 // changes only metadata, so no pod restarts. It is idempotent.
-func (c *Cluster) HandOver(ctx context.Context, namespace string, h Handover, report func(Step)) error {
+func (c *Cluster) HandOver(ctx context.Context, namespace string, h Handover, report func(progress.Step)) error {
 	o, err := c.Installed(ctx, namespace)
 	if err != nil {
 		return err
@@ -79,7 +80,7 @@ func (c *Cluster) HandOver(ctx context.Context, namespace string, h Handover, re
 		case err != nil:
 			return c.api.Explain(e, err)
 		default:
-			report(Step{Object: e.String(), Did: Configured})
+			report(progress.Step{Object: e.String(), Did: progress.Configured})
 		}
 	}
 	return nil
@@ -104,7 +105,7 @@ func (c *apiClient) handOver(ctx context.Context, e kube.Entry, namespace string
 	}
 	patch, err := json.Marshal(map[string]any{"metadata": map[string]any{
 		"resourceVersion": has.GetResourceVersion(), "managedFields": managers,
-		"labels":      map[string]string{labelManagedBy: "Helm"},
+		"labels":      map[string]string{naming.LabelManagedBy: "Helm"},
 		"annotations": map[string]string{annotationHelmRelease: h.Release, annotationHelmNamespace: namespace},
 	}})
 	if err != nil {

@@ -20,6 +20,7 @@ import (
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/podstatus"
 	"causeway/k8s/install/options"
+	"causeway/k8s/install/progress"
 )
 
 // pullPatience covers the kubelet's retries after 10 s and 30 s, so that a registry's
@@ -50,7 +51,7 @@ type ImageCheck struct {
 // the previous version lacks. A bad image would otherwise stop an agent and an etcd member.
 // If the pod gets no chance to run in time, it only warns, because the upgrade may be the repair.
 func (c *Cluster) CheckUpgradeImage(
-	ctx context.Context, has, o options.Options, timeout time.Duration, report func(Step),
+	ctx context.Context, has, o options.Options, timeout time.Duration, report func(progress.Step),
 ) (ImageCheck, error) {
 	before := flagsNewerThan(&has, version.Previous)
 	after := flagsNewerThan(&o, version.Previous)
@@ -59,7 +60,7 @@ func (c *Cluster) CheckUpgradeImage(
 		return ImageCheck{}, nil
 	}
 
-	report(Step{Object: "image " + o.Image, Did: Waiting, Text: "running it in a test pod"})
+	report(progress.Step{Object: "image " + o.Image, Did: progress.Waiting, Text: "running it in a test pod"})
 	bounded, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	found, err := c.api.imageVersion(bounded, o)

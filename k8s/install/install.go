@@ -16,6 +16,7 @@ import (
 	"causeway/k8s/install/internal/chart"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/options"
+	"causeway/k8s/install/progress"
 )
 
 // ErrNotInstalled means that the namespace has no installation.
@@ -33,7 +34,7 @@ type Settings struct {
 	// ImageVersion is the image's version. Without it, a new image counts as this version.
 	ImageVersion string
 	// Report is called with the outcome for each object.
-	Report func(Step)
+	Report func(progress.Step)
 }
 
 // NewStoreToken returns a token for a new installation.
@@ -67,7 +68,7 @@ func (c *apiClient) installed(ctx context.Context, namespace string) (*options.O
 		return o, nil
 	}
 	// After helm uninstall, the CLI can reinstall or purge what remains.
-	if agents, err := findObject[appsv1.DaemonSet](ctx, c, namespace, AgentName); err != nil {
+	if agents, err := kube.Find[appsv1.DaemonSet](ctx, c.Client, namespace, AgentName); err != nil {
 		return nil, err
 	} else if agents != nil && agents.DeletionTimestamp == nil {
 		return nil, c.managedByHelm(namespace, o.Release)
@@ -149,7 +150,7 @@ func (c *Cluster) Install(ctx context.Context, o options.Options, s Settings) er
 		}
 		return c.ensureAuthority(ctx, o, true, s.Report)
 	}
-	if err := c.api.apply(ctx, all, s.ForceConflicts, true, func(Step) {}); err != nil {
+	if err := c.api.apply(ctx, all, s.ForceConflicts, true, func(progress.Step) {}); err != nil {
 		return err
 	}
 	if err := keepAgentWrites(ctx, c.api, has, o, s.Report); err != nil {

@@ -24,10 +24,12 @@ import (
 	"causeway/k8s/install/internal/naming"
 	"causeway/k8s/install/internal/sample"
 	"causeway/k8s/install/options"
+	"causeway/k8s/install/progress"
+	"causeway/k8s/install/rbac"
 )
 
 // stepLog records the reported steps.
-type stepLog []Step
+type stepLog []progress.Step
 
 func (d stepLog) all(t *testing.T, want string) {
 	t.Helper()
@@ -64,7 +66,7 @@ func TestOnARealAPIServer(t *testing.T) {
 	o := sample.Minimal()
 	install := func(o options.Options, s Settings) (steps stepLog, err error) {
 		t.Helper()
-		s.Report = func(s Step) { steps = append(steps, s) }
+		s.Report = func(s progress.Step) { steps = append(steps, s) }
 		err = c.Install(ctx, o, s)
 		return steps, err
 	}
@@ -171,13 +173,13 @@ func TestOnARealAPIServer(t *testing.T) {
 	})
 	t.Run("a cluster that has a network is not taken over", func(t *testing.T) { testTakeover(t, c, o) })
 	t.Run("a dry run changes nothing", func(t *testing.T) {
-		must(install(o, Settings{DryRun: true})).all(t, Created)
+		must(install(o, Settings{DryRun: true})).all(t, progress.Created)
 		if _, err := c.Installed(ctx, o.Namespace); !errors.Is(err, ErrNotInstalled) {
 			t.Errorf("after a dry run: %v", err)
 		}
 	})
 	t.Run("once, and again", func(t *testing.T) {
-		must(install(o, Settings{})).all(t, Created)
+		must(install(o, Settings{})).all(t, progress.Created)
 		testenv.Within(t, 2*time.Minute, "each member's claim has the volume on its node", func() bool {
 			claims, err := c.CoreV1().PersistentVolumeClaims(o.Namespace).List(ctx, metav1.ListOptions{})
 			return err == nil && len(claims.Items) == 3 &&
@@ -185,8 +187,8 @@ func TestOnARealAPIServer(t *testing.T) {
 					return claim.Status.Phase != corev1.ClaimBound || "data-"+claim.Spec.VolumeName != claim.Name
 				})
 		})
-		must(install(o, Settings{})).all(t, Unchanged)
-		must(install(o, Settings{DryRun: true})).all(t, Unchanged)
+		must(install(o, Settings{})).all(t, progress.Unchanged)
+		must(install(o, Settings{DryRun: true})).all(t, progress.Unchanged)
 		if got, err := c.Installed(ctx, o.Namespace); err != nil || jsontree.Text(got) != jsontree.Text(&o) {
 			t.Errorf("options are %+v, %v", got, err)
 		}
@@ -220,8 +222,8 @@ func TestOnARealAPIServer(t *testing.T) {
 		o.Image = "causeway/clustermesh:next"
 		steps := must(install(o, Settings{}))
 		for what, want := range map[string]string{
-			"DaemonSet causeway-system/causeway-agent": Configured, "StatefulSet causeway-system/causeway-etcd": Configured,
-			"ConfigMap causeway-system/causeway-agent": Unchanged, "ClusterRole causeway-agent": Unchanged,
+			"DaemonSet causeway-system/causeway-agent": progress.Configured, "StatefulSet causeway-system/causeway-etcd": progress.Configured,
+			"ConfigMap causeway-system/causeway-agent": progress.Unchanged, "ClusterRole causeway-agent": progress.Unchanged,
 		} {
 			if got := steps.of(what); got != want {
 				t.Errorf("%s: %s, want %s", what, got, want)
@@ -232,7 +234,7 @@ func TestOnARealAPIServer(t *testing.T) {
 		}
 		// Agents read their configuration when they start.
 		o.Encryption = "off"
-		if got := must(install(o, Settings{})).of("DaemonSet causeway-system/causeway-agent"); got != Configured {
+		if got := must(install(o, Settings{})).of("DaemonSet causeway-system/causeway-agent"); got != progress.Configured {
 			t.Errorf("the configuration has changed, and agents' pods are %s", got)
 		}
 		other := o
@@ -270,27 +272,27 @@ func TestOnARealAPIServer(t *testing.T) {
 			!strings.Contains(err.Error(), "--force-conflicts") || len(steps) != 0 {
 			t.Errorf("conflict: %v after %v", err, steps)
 		}
-		if got := must(install(o, Settings{ForceConflicts: true})).of("ClusterRole causeway-agent"); got != Configured {
+		if got := must(install(o, Settings{ForceConflicts: true})).of("ClusterRole causeway-agent"); got != progress.Configured {
 			t.Errorf("forced: %s", got)
 		}
 	})
 	t.Run("uninstalled, and installed again as the same cluster", func(t *testing.T) {
 		var steps stepLog
-		report := func(s Step) { steps = append(steps, s) }
+		report := func(s progress.Step) { steps = append(steps, s) }
 		if err := c.Uninstall(ctx, o.Namespace, false, report); err != nil {
 			t.Fatal(err)
 		}
 		for what, want := range map[string]string{
-			"DaemonSet causeway-system/causeway-agent": Deleted, "ClusterRole causeway-agent": Deleted, "Service causeway-system/causeway-etcd": Deleted,
-			"CustomResourceDefinition serviceexports.multicluster.x-k8s.io": Left, "Secret causeway-system/causeway-authority": Left, "PersistentVolumeClaim causeway-system/data-causeway-etcd-0": Left, "PersistentVolume causeway-etcd-0": Left, "Namespace causeway-system": Left,
+			"DaemonSet causeway-system/causeway-agent": progress.Deleted, "ClusterRole causeway-agent": progress.Deleted, "Service causeway-system/causeway-etcd": progress.Deleted,
+			"CustomResourceDefinition serviceexports.multicluster.x-k8s.io": progress.Left, "Secret causeway-system/causeway-authority": progress.Left, "PersistentVolumeClaim causeway-system/data-causeway-etcd-0": progress.Left, "PersistentVolume causeway-etcd-0": progress.Left, "Namespace causeway-system": progress.Left,
 		} {
 			if got := steps.of(what); got != want {
 				t.Errorf("%s: %s, want %s", what, got, want)
 			}
 		}
 		again := must(install(o, Settings{}))
-		if again.of("Secret causeway-system/causeway-authority") != Unchanged ||
-			again.of("DaemonSet causeway-system/causeway-agent") != Created {
+		if again.of("Secret causeway-system/causeway-authority") != progress.Unchanged ||
+			again.of("DaemonSet causeway-system/causeway-agent") != progress.Created {
 			t.Errorf("again: %v", again)
 		}
 	})
@@ -304,11 +306,11 @@ func TestOnARealAPIServer(t *testing.T) {
 			metav1.PatchOptions{FieldManager: "somebody"}); err != nil {
 			t.Fatal(err)
 		}
-		if steps := must(install(o, Settings{})); steps.of("CustomResourceDefinition "+exports) != Unchanged ||
-			steps.of("CustomResourceDefinition "+imports) != Unchanged {
+		if steps := must(install(o, Settings{})); steps.of("CustomResourceDefinition "+exports) != progress.Unchanged ||
+			steps.of("CustomResourceDefinition "+imports) != progress.Unchanged {
 			t.Errorf("installed again: %v", steps)
 		}
-		if err := c.Uninstall(ctx, o.Namespace, true, func(Step) {}); err != nil {
+		if err := c.Uninstall(ctx, o.Namespace, true, func(progress.Step) {}); err != nil {
 			t.Fatal(err)
 		}
 		if _, err := definitions.Get(ctx, exports, metav1.GetOptions{}); !apierrors.IsNotFound(err) {
@@ -334,7 +336,7 @@ func TestOnARealAPIServer(t *testing.T) {
 		if err != nil || len(bindings.Items) != 0 {
 			t.Errorf("bindings: %v, %v", bindings, err)
 		}
-		if err := c.Uninstall(ctx, o.Namespace, true, func(Step) {}); !errors.Is(err, ErrNotInstalled) {
+		if err := c.Uninstall(ctx, o.Namespace, true, func(progress.Step) {}); !errors.Is(err, ErrNotInstalled) {
 			t.Errorf("again: %v", err)
 		}
 	})
@@ -381,7 +383,7 @@ func TestAPIServer(t *testing.T) {
 // that any extension needs a review here.
 func TestRulesAreTheLeast(t *testing.T) {
 	mirror := objectOf[rbacv1.ClusterRole](t, sample.Minimal(), "ClusterRole", mirrorRoleName)
-	for _, rule := range AgentRules() {
+	for _, rule := range rbac.Agent() {
 		for _, generated := range mirror.Rules {
 			if slices.Contains(rule.Resources, generated.Resources[0]) &&
 				slices.ContainsFunc(rule.Verbs, func(verb string) bool { return slices.Contains(generated.Verbs, verb) }) {

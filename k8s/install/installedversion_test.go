@@ -17,6 +17,7 @@ import (
 	"causeway/k8s/install/internal/jsontree"
 	"causeway/k8s/install/internal/naming"
 	"causeway/k8s/install/internal/sample"
+	"causeway/k8s/install/progress"
 	"causeway/observe/api"
 )
 
@@ -175,7 +176,7 @@ func TestSetupRejectsAnOldReleaseBeforeAnyChange(t *testing.T) {
 	err := cluster.Prepare(t.Context(), Preparation{
 		Namespace: DefaultNamespace, ClusterName: "east", Release: "causeway",
 		Values: "{clusterName: east, setup: {check: false}}",
-	}, func(s Step) { t.Errorf("got the step %+v", s) })
+	}, func(s progress.Step) { t.Errorf("got the step %+v", s) })
 
 	wantVersionRejected(t, "the setup Job", err, true)
 	if !errors.Is(err, ErrRejected) {

@@ -8,6 +8,7 @@ import (
 	"causeway/k8s/install/internal/chart"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/options"
+	"causeway/k8s/install/progress"
 )
 
 // Manifest returns an installation as YAML documents, without the CA's Secret.
@@ -17,7 +18,7 @@ func Manifest(o options.Options) ([]byte, error) {
 
 // Manifest is like the function Manifest, but omits and reports the objects
 // that this cluster's version does not support.
-func (c *Cluster) Manifest(ctx context.Context, o options.Options, report func(Step)) ([]byte, error) {
+func (c *Cluster) Manifest(ctx context.Context, o options.Options, report func(progress.Step)) ([]byte, error) {
 	return manifest(o, func(all []kube.Entry) []kube.Entry { return c.api.supported(ctx, all, report) })
 }
 

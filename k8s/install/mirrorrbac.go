@@ -10,17 +10,18 @@ import (
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/naming"
 	"causeway/k8s/install/options"
+	"causeway/k8s/install/progress"
 	"causeway/k8s/watch"
 )
 
 // keepAgentWrites binds mirrorRoleName for the old agents when a change turns
 // on the node API. Their slices would otherwise be stale for as long as one of them
 // leads. The controller deletes the binding; see k8s.MirrorGuard.EndUpgrade.
-func keepAgentWrites(ctx context.Context, c *apiClient, has *options.Options, o options.Options, report func(Step)) error {
+func keepAgentWrites(ctx context.Context, c *apiClient, has *options.Options, o options.Options, report func(progress.Step)) error {
 	if has == nil || has.HasNodeAPI() || !o.HasNodeAPI() {
 		return nil
 	}
-	owner, err := findObject[rbacv1.ClusterRole](ctx, c, "", AgentName)
+	owner, err := kube.Find[rbacv1.ClusterRole](ctx, c.Client, "", AgentName)
 	if owner == nil {
 		return err
 	}
@@ -39,7 +40,7 @@ func keepAgentWrites(ctx context.Context, c *apiClient, has *options.Options, o 
 		return err
 	}
 	// The controller takes its creation for the start of the change.
-	if err := c.delete(ctx, all[0], func(Step) {}); err != nil {
+	if err := c.delete(ctx, all[0], func(progress.Step) {}); err != nil {
 		return err
 	}
 	return c.apply(ctx, all, true, false, report)

@@ -20,6 +20,7 @@ import (
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/naming"
 	"causeway/k8s/install/internal/sample"
+	"causeway/k8s/install/progress"
 	"causeway/k8s/objects"
 	"causeway/lb/gateway"
 	"causeway/lb/routing"
@@ -54,7 +55,7 @@ func TestListenerWithAnUnknownFilterIsNotAccepted(t *testing.T) {
 	o := sample.Minimal()
 	access, err := kube.Entries(controllerAccess(o))
 	must(err)
-	must(c.api.apply(ctx, append(access, newerGatewayCRDs(t)...), false, false, func(Step) {}))
+	must(c.api.apply(ctx, append(access, newerGatewayCRDs(t)...), false, false, func(progress.Step) {}))
 
 	class := chart.GatewayClass()
 	edge := &unstructured.Unstructured{}

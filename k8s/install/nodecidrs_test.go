@@ -18,6 +18,7 @@ import (
 	"causeway/k8s/install/internal/podnetwork"
 	"causeway/k8s/install/internal/sample"
 	"causeway/k8s/install/options"
+	"causeway/k8s/install/progress"
 	"causeway/k8s/nodecidrs"
 )
 
@@ -75,7 +76,7 @@ func TestNodeCIDRAllocation(t *testing.T) {
 	o.NodeCIDRs.Allocate = true
 	rejected(c.CheckCluster(ctx, o), "no free /24")
 	o.NodeCIDRs.MaskSizeIPv4 = 26
-	check(c.Install(ctx, o, Settings{Report: func(Step) {}}))
+	check(c.Install(ctx, o, Settings{Report: func(progress.Step) {}}))
 
 	asController := cp.as("system:serviceaccount:" + o.Namespace + ":" + ControllerName)
 	asKubelet := cp.as("system:node:n0")

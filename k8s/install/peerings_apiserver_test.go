@@ -10,6 +10,7 @@ import (
 	"causeway/clustermesh/peering/declaration"
 	"causeway/internal/dev/testenv"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/progress"
 	"causeway/k8s/internal/peerings"
 )
 
@@ -29,8 +30,8 @@ func TestPeeringOriginAndUninstall(t *testing.T) {
 	must(err)
 	client, err := peerings.NewClient(admin, DefaultNamespace, slog.New(slog.DiscardHandler))
 	must(err)
-	quiet := func(Step) {}
-	unexpected := func(s Step) { t.Errorf("%+v", s) }
+	quiet := func(progress.Step) {}
+	unexpected := func(s progress.Step) { t.Errorf("%+v", s) }
 	c.markPeeringsUninstalled(ctx, unexpected) // There is no CRD yet.
 
 	crd := peeringCRD()

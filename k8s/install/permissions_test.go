@@ -13,6 +13,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"causeway/k8s"
+	"causeway/k8s/install/rbac"
 )
 
 // rightsUsed runs a function as the agents' ServiceAccount, and returns the
@@ -86,7 +87,7 @@ func rightOf(r *http.Request) string {
 
 // unusedRights returns the permissions in AgentRules that are not in used.
 func unusedRights(used []string) (unused []string) {
-	for _, rule := range AgentRules() {
+	for _, rule := range rbac.Agent() {
 		for _, resource := range rule.Resources {
 			for _, verb := range rule.Verbs {
 				if right := verb + " " + resource; !slices.Contains(used, right) {

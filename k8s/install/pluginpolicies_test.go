@@ -21,6 +21,7 @@ import (
 	"causeway/k8s"
 	"causeway/k8s/install/internal/sample"
 	"causeway/k8s/install/options"
+	"causeway/k8s/install/progress"
 	"causeway/k8s/watch"
 	policykinds "causeway/policy/manifest"
 )
@@ -35,7 +36,7 @@ func TestChainedCluster(t *testing.T) {
 	o := sample.Minimal()
 	o.Mode = options.ModeChained
 	o.Agent.NodeSelector = map[string]string{"agent": "yes"}
-	if err := c.Install(t.Context(), o, Settings{Report: func(Step) {}}); err != nil {
+	if err := c.Install(t.Context(), o, Settings{Report: func(progress.Step) {}}); err != nil {
 		t.Fatal(err)
 	}
 

@@ -11,6 +11,7 @@ import (
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/naming"
 	"causeway/k8s/install/options"
+	"causeway/k8s/install/progress"
 )
 
 // testNoPods deletes the quota that admits the agents' pods, so that no pod can
@@ -32,7 +33,7 @@ func testNoPods(t *testing.T, c *testClient, o options.Options) {
 		text, done, err := c.rollouts.poll(t.Context(), set, naming.AgentComponent, new(diagnosis))
 		return err == nil && !done && strings.Contains(text, "insufficient quota")
 	})
-	if err := c.Install(t.Context(), o, Settings{Report: func(Step) {}}); err != nil {
+	if err := c.Install(t.Context(), o, Settings{Report: func(progress.Step) {}}); err != nil {
 		t.Fatal(err)
 	}
 }

@@ -14,6 +14,7 @@ import (
 
 	"causeway/k8s/install/internal/sample"
 	"causeway/k8s/install/options"
+	"causeway/k8s/install/progress"
 	"causeway/k8s/newnodes"
 )
 
@@ -110,7 +111,7 @@ func TestAdmissionPolicyFollowsTheVersion(t *testing.T) {
 	} {
 		warned := false
 		text, err := clusterOf(t, map[string]string{"version": "gitVersion: " + version}).Manifest(t.Context(),
-			sample.Minimal(), func(Step) { warned = true })
+			sample.Minimal(), func(progress.Step) { warned = true })
 		if got := strings.Contains(string(text), "ValidatingAdmissionPolicy"); err != nil || got != want ||
 			warned == want {
 			t.Errorf("%s: policy %v, warning %v, error %v", version, got, warned, err)

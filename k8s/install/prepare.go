@@ -12,6 +12,7 @@ import (
 	"causeway/k8s/install/internal/chart"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/options"
+	"causeway/k8s/install/progress"
 )
 
 // Preparation configures [Cluster.Prepare].
@@ -31,7 +32,7 @@ type Preparation struct {
 // It checks the values, repairs the installation, and creates what a chart cannot
 // render: the detected settings, the CA, which is random, and the CRDs that other
 // software may own. It is idempotent, and may run concurrently.
-func (c *Cluster) Prepare(ctx context.Context, p Preparation, report func(Step)) error {
+func (c *Cluster) Prepare(ctx context.Context, p Preparation, report func(progress.Step)) error {
 	if p.Authority {
 		if err := c.api.checkAuthority(ctx, p.Namespace); kube.FromServer(err) {
 			return err
@@ -42,7 +43,7 @@ func (c *Cluster) Prepare(ctx context.Context, p Preparation, report func(Step))
 	if p.Values == "" {
 		return c.createUnrendered(ctx, p, report)
 	}
-	err := c.prepareRelease(ctx, p, func(s Step) {
+	err := c.prepareRelease(ctx, p, func(s progress.Step) {
 		s.Object, s.Text = helmvalues.Reword(s.Object), helmvalues.Reword(s.Text)
 		report(s)
 	})
@@ -52,7 +53,7 @@ func (c *Cluster) Prepare(ctx context.Context, p Preparation, report func(Step))
 	return nil
 }
 
-func (c *Cluster) prepareRelease(ctx context.Context, p Preparation, report func(Step)) error {
+func (c *Cluster) prepareRelease(ctx context.Context, p Preparation, report func(progress.Step)) error {
 	s, err := c.checkRelease(ctx, p, report)
 	if err != nil && !kube.FromServer(err) {
 		return fmt.Errorf("%w: %w", ErrRejected, err)
@@ -74,7 +75,7 @@ func (c *Cluster) prepareRelease(ctx context.Context, p Preparation, report func
 	return c.deleteFinishedJobs(ctx, p.Namespace, report)
 }
 
-func (c *Cluster) createUnrendered(ctx context.Context, p Preparation, report func(Step)) error {
+func (c *Cluster) createUnrendered(ctx context.Context, p Preparation, report func(progress.Step)) error {
 	if p.Authority {
 		if err := c.generateAuthority(ctx, p, report); err != nil {
 			return err
@@ -105,7 +106,7 @@ func (c *Cluster) createUnrendered(ctx context.Context, p Preparation, report fu
 }
 
 // deleteGatewayClass keeps a class that the user has created.
-func (c *apiClient) deleteGatewayClass(ctx context.Context, report func(Step)) error {
+func (c *apiClient) deleteGatewayClass(ctx context.Context, report func(progress.Step)) error {
 	class := chart.GatewayClass()
 	switch has, err := c.Resource(class).Get(ctx, class.GetName(), metav1.GetOptions{}); {
 	case apierrors.IsNotFound(err):
@@ -118,7 +119,7 @@ func (c *apiClient) deleteGatewayClass(ctx context.Context, report func(Step)) e
 }
 
 // generateAuthority only ever creates the Secret, so the first writer wins.
-func (c *Cluster) generateAuthority(ctx context.Context, p Preparation, report func(Step)) error {
+func (c *Cluster) generateAuthority(ctx context.Context, p Preparation, report func(progress.Step)) error {
 	o := options.Options{ClusterName: p.ClusterName, Namespace: p.Namespace}
 	err := c.ensureAuthority(ctx, o, false, report)
 	if apierrors.IsAlreadyExists(err) {
@@ -129,7 +130,7 @@ func (c *Cluster) generateAuthority(ctx context.Context, p Preparation, report f
 
 // PrepareGateway applies Gateway API's CRDs by the same rules as Install, and
 // the GatewayClass.
-func (c *Cluster) PrepareGateway(ctx context.Context, report func(Step)) error {
+func (c *Cluster) PrepareGateway(ctx context.Context, report func(progress.Step)) error {
 	crds, err := c.crds.gatewayDefinitionsToApply(ctx, report)
 	if err != nil {
 		return err
@@ -144,7 +145,7 @@ func (c *Cluster) PrepareGateway(ctx context.Context, report func(Step)) error {
 }
 
 // StopGateway deletes the controller's Deployment and the GatewayClass.
-func (c *Cluster) StopGateway(ctx context.Context, namespace string, report func(Step)) error {
+func (c *Cluster) StopGateway(ctx context.Context, namespace string, report func(progress.Step)) error {
 	if err := c.api.delete(ctx, controllerDeployment(namespace), report); err != nil {
 		return err
 	}

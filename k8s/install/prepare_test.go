@@ -20,6 +20,7 @@ import (
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/naming"
 	"causeway/k8s/install/internal/sample"
+	"causeway/k8s/install/progress"
 )
 
 func TestChartIsDeterministic(t *testing.T) {
@@ -125,22 +126,22 @@ func TestPrepare(t *testing.T) {
 	var jobs errgroup.Group
 	steps := make([]stepLog, 4)
 	for i := range steps {
-		jobs.Go(func() error { return c.Prepare(ctx, p, func(s Step) { steps[i] = append(steps[i], s) }) })
+		jobs.Go(func() error { return c.Prepare(ctx, p, func(s progress.Step) { steps[i] = append(steps[i], s) }) })
 	}
 	must(nil, jobs.Wait())
 	created := 0
 	for _, d := range steps {
-		if d.of("Secret "+o.Namespace+"/"+AuthorityName) == Created {
+		if d.of("Secret "+o.Namespace+"/"+AuthorityName) == progress.Created {
 			created++
 		}
-		if d.of("CustomResourceDefinition "+foreign) != Left ||
-			d.of("CustomResourceDefinition ciliumnetworkpolicies.cilium.io") == Left {
+		if d.of("CustomResourceDefinition "+foreign) != progress.Left ||
+			d.of("CustomResourceDefinition ciliumnetworkpolicies.cilium.io") == progress.Left {
 			t.Errorf("the steps are %v", d)
 		}
 	}
 	first, err := kube.Get[corev1.Secret](ctx, c.api, o.Namespace, AuthorityName)
 	must(nil, err)
-	must(nil, c.Prepare(ctx, p, func(Step) {}))
+	must(nil, c.Prepare(ctx, p, func(progress.Step) {}))
 	if again, err := kube.Get[corev1.Secret](ctx, c.api, o.Namespace, AuthorityName); err != nil || created != 1 ||
 		!bytes.Equal(again.Data[naming.AuthorityKey], first.Data[naming.AuthorityKey]) {
 		t.Errorf("%d Jobs created the CA, or a later one replaced it; error: %v", created, err)
@@ -149,7 +150,7 @@ func TestPrepare(t *testing.T) {
 	must(nil, err)
 	must(c.api.Resource(secret).Patch(ctx, AuthorityName, types.MergePatchType, []byte(`{"data":{"ca.key":null}}`),
 		metav1.PatchOptions{}))
-	if err := c.Prepare(ctx, p, func(Step) {}); err == nil || !strings.Contains(err.Error(), "not a valid CA") {
+	if err := c.Prepare(ctx, p, func(progress.Step) {}); err == nil || !strings.Contains(err.Error(), "not a valid CA") {
 		t.Errorf("with a damaged Secret: %v", err)
 	}
 }

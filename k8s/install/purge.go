@@ -15,6 +15,7 @@ import (
 	"causeway/k8s/install/internal/jsontree"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/naming"
+	"causeway/k8s/install/progress"
 	"causeway/policy/inspection"
 )
 
@@ -29,7 +30,7 @@ func (s sweeper) purgeStrays(ctx context.Context, namespace string) (err error) 
 	const rbac = ".rbac.authorization.k8s.io"
 	all := []query{
 		{v1Kind("clusterrolebindings" + rbac), "", ownLabels}, {v1Kind("clusterroles" + rbac), "", ownLabels},
-		{v1Kind("certificaterequests.cert-manager.io"), namespace, labelManagedBy + "=" + ControllerName},
+		{v1Kind("certificaterequests.cert-manager.io"), namespace, naming.LabelManagedBy + "=" + ControllerName},
 	}
 	for _, name := range []string{
 		"jobs.batch", "rolebindings" + rbac, "roles" + rbac, "serviceaccounts", "configmaps", "secrets",
@@ -58,7 +59,7 @@ func (s sweeper) purgeBundles(ctx context.Context) (failed error) {
 		for _, name := range []string{"deployments.apps", "statefulsets.apps", "daemonsets.apps", "cronjobs.batch", "pods"} {
 			user, err := s.find(ctx, query{kind: v1Kind(name), namespace: o.GetNamespace()}, refers)
 			if user != "" {
-				s.report(Step{Object: kube.Entry{Unstructured: o}.String(), Did: Left, Text: user + " uses it"})
+				s.report(progress.Step{Object: kube.Entry{Unstructured: o}.String(), Did: progress.Left, Text: user + " uses it"})
 			}
 			failed = errors.Join(failed, err)
 			if user != "" || err != nil {
@@ -76,7 +77,7 @@ func (s sweeper) purgeEvents(ctx context.Context, namespace string, nodesClean b
 	derived := regexp.MustCompile(`^derived-[0-9a-f]{16}$`)
 	return s.deleteAll(ctx, query{kind: v1Kind("events")}, "Events", func(o *unstructured.Unstructured) bool {
 		e, err := kube.FromEntry[corev1.Event](o)
-		if err != nil || (e.Reason == reasonNotRemoved && !nodesClean) {
+		if err != nil || (e.Reason == naming.ReasonNotRemoved && !nodesClean) {
 			return false
 		}
 		switch of := e.InvolvedObject; {
@@ -131,7 +132,7 @@ func (s sweeper) whyShared(ctx context.Context, namespace *corev1.Namespace) (st
 
 // releaseNamespace removes the labels and annotations that the CLI has applied.
 func (s sweeper) releaseNamespace(ctx context.Context, name string) error {
-	has, err := findObject[corev1.Namespace](ctx, s.api, "", name)
+	has, err := kube.Find[corev1.Namespace](ctx, s.api.Client, "", name)
 	if has == nil || !slices.Contains(managersOf(has, "f:metadata"), kube.FieldManager) {
 		return err
 	}

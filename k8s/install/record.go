@@ -11,6 +11,7 @@ import (
 	"causeway/identity"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/options"
+	"causeway/k8s/install/progress"
 )
 
 // The setup Job stores a release's options in the ConfigMap OptionsName, as the
@@ -84,7 +85,7 @@ func (d *detected) adopt(given options.Release, o options.Options, ports bool) {
 }
 
 // record stores a release's options and detected settings.
-func (c *Cluster) record(ctx context.Context, o options.Options, d detected, report func(Step)) error {
+func (c *Cluster) record(ctx context.Context, o options.Options, d detected, report func(progress.Step)) error {
 	object, err := o.ConfigMap()
 	if err != nil {
 		return err

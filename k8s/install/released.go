@@ -10,7 +10,6 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/equality"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"sigs.k8s.io/yaml"
@@ -25,29 +24,18 @@ import (
 // This file finds out how a Helm release is installed. Its stored options are
 // not enough, because Helm may fail or skip its hooks.
 
-// findObject is kube.Get, but returns nil if the object does not exist.
-func findObject[T any, P kube.Typed[T]](ctx context.Context, c *apiClient, namespace, name string) (*T, error) {
-	found, err := kube.Get[T, P](ctx, c, namespace, name)
-	if apierrors.IsNotFound(err) {
-		return nil, nil
-	} else if err != nil {
-		return nil, fmt.Errorf("the API server %s: %w", c.Host, err)
-	}
-	return found, nil
-}
-
 // released returns the installed options, or nil for a new installation, and the
 // settings that were detected earlier.
 func (c *apiClient) released(ctx context.Context, namespace string) (has *options.Options, d detected, err error) {
-	stored, err := findObject[corev1.ConfigMap](ctx, c, namespace, OptionsName)
+	stored, err := kube.Find[corev1.ConfigMap](ctx, c.Client, namespace, OptionsName)
 	if stored == nil {
 		return nil, d, err
 	}
-	agents, err := findObject[appsv1.DaemonSet](ctx, c, namespace, AgentName)
+	agents, err := kube.Find[appsv1.DaemonSet](ctx, c.Client, namespace, AgentName)
 	if err != nil {
 		return nil, d, err
 	}
-	store, err := findObject[appsv1.StatefulSet](ctx, c, namespace, StoreName)
+	store, err := kube.Find[appsv1.StatefulSet](ctx, c.Client, namespace, StoreName)
 	if err != nil {
 		return nil, d, err
 	}

@@ -19,12 +19,13 @@ import (
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/naming"
 	"causeway/k8s/install/options"
+	"causeway/k8s/install/progress"
 )
 
 // Uninstall deletes an installation in reverse order, waits for each object and
 // reports it. Unless purge is set, it keeps the etcd volumes, CA, options and
 // namespace, so that peers recognize a later installation, and the CRDs in use.
-func (c *Cluster) Uninstall(ctx context.Context, namespace string, purge bool, report func(Step)) error {
+func (c *Cluster) Uninstall(ctx context.Context, namespace string, purge bool, report func(progress.Step)) error {
 	o, err := c.Installed(ctx, namespace)
 	if err != nil {
 		return err
@@ -34,7 +35,7 @@ func (c *Cluster) Uninstall(ctx context.Context, namespace string, purge bool, r
 
 // Remove is Uninstall with the installation's options, in which the caller may
 // have replaced an image that does not run.
-func (c *Cluster) Remove(ctx context.Context, o *options.Options, purge bool, report func(Step)) error {
+func (c *Cluster) Remove(ctx context.Context, o *options.Options, purge bool, report func(progress.Step)) error {
 	if err := c.api.checkDriverChange(ctx, o.WorkloadIdentity.DriverName(), ""); err != nil {
 		return err
 	}
@@ -76,7 +77,7 @@ type removal struct {
 	c      *Cluster
 	o      *options.Options
 	purge  bool
-	report func(Step)
+	report func(progress.Step)
 	sweep  sweeper
 	nodes  *nodeCleaner
 
@@ -94,7 +95,7 @@ func (r *removal) prepare(ctx context.Context) error {
 			r.objects = r.c.keepUsed(ctx, r.objects, kube.OfKind(k.APIVersion(), k.Name), r.report)
 		}
 	}
-	namespace, err := findObject[corev1.Namespace](ctx, r.c.api, "", r.o.Namespace)
+	namespace, err := kube.Find[corev1.Namespace](ctx, r.c.api.Client, "", r.o.Namespace)
 	if namespace == nil || namespace.DeletionTimestamp != nil { // It admits no pod.
 		return err
 	}
@@ -106,7 +107,7 @@ func (r *removal) prepare(ctx context.Context) error {
 			return err
 		}
 	}
-	agents, err := findObject[appsv1.DaemonSet](ctx, r.c.api, r.o.Namespace, AgentName)
+	agents, err := kube.Find[appsv1.DaemonSet](ctx, r.c.api.Client, r.o.Namespace, AgentName)
 	if agents == nil || !r.restore {
 		return err
 	}
@@ -186,7 +187,7 @@ func (r *removal) removeRetained(ctx context.Context) (err error) {
 	}
 	if !r.purge {
 		for _, e := range append(r.objects, r.options, r.namespace) {
-			r.report(Step{Object: e.String(), Did: Left, Text: "--purge deletes it"})
+			r.report(progress.Step{Object: e.String(), Did: progress.Left, Text: "--purge deletes it"})
 		}
 		return nil
 	}
@@ -201,7 +202,7 @@ func (r *removal) removeRetained(ctx context.Context) (err error) {
 
 // removeNamespace deletes the namespace or, if it is the user's, the options.
 func (r *removal) removeNamespace(ctx context.Context) error {
-	namespace, err := findObject[corev1.Namespace](ctx, r.c.api, "", r.o.Namespace)
+	namespace, err := kube.Find[corev1.Namespace](ctx, r.c.api.Client, "", r.o.Namespace)
 	if namespace == nil {
 		return err
 	}
@@ -212,7 +213,7 @@ func (r *removal) removeNamespace(ctx context.Context) error {
 	last := r.namespace
 	kept := ""
 	if why != "" {
-		r.report(Step{Object: r.namespace.String(), Did: Left, Text: why})
+		r.report(progress.Step{Object: r.namespace.String(), Did: progress.Left, Text: why})
 		last = r.options
 		kept = namespace.Name
 	}
@@ -223,8 +224,8 @@ func (r *removal) removeNamespace(ctx context.Context) error {
 	switch {
 	case err != nil || namespace.DeletionTimestamp != nil:
 	case r.o.Mode == options.ModeCNI && !r.nodes.complete:
-		r.report(Step{
-			Object: "annotation " + annotationPurged + " of Namespace " + metav1.NamespaceSystem, Did: Left,
+		r.report(progress.Step{
+			Object: "annotation " + annotationPurged + " of Namespace " + metav1.NamespaceSystem, Did: progress.Left,
 			Text: "it tells a later install that the running pods have Causeway's network",
 		})
 		err = r.c.markPurged(ctx)
@@ -266,7 +267,7 @@ func (c *Cluster) retainedObjects(ctx context.Context, o *options.Options) (out 
 }
 
 // delete deletes an object and its dependents, and waits until it is gone.
-func (c *apiClient) delete(ctx context.Context, e kube.Entry, report func(Step)) error {
+func (c *apiClient) delete(ctx context.Context, e kube.Entry, report func(progress.Step)) error {
 	if e.GetKind() == csiDriverKind {
 		if ours, _, err := c.driverOwner(ctx, e.GetName()); err != nil || !ours {
 			return err
@@ -288,6 +289,6 @@ func (c *apiClient) delete(ctx context.Context, e kube.Entry, report func(Step))
 	}); err != nil {
 		return err
 	}
-	report(Step{Object: e.String(), Did: Deleted})
+	report(progress.Step{Object: e.String(), Did: progress.Deleted})
 	return nil
 }

@@ -16,6 +16,7 @@ import (
 	"causeway/k8s/install/internal/chart"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/options"
+	"causeway/k8s/install/progress"
 	"causeway/k8s/newnodes"
 	"causeway/k8s/rollback"
 )
@@ -112,7 +113,7 @@ func (c *apiClient) scan(ctx context.Context, k kinds.Kind, each func(rollback.O
 // FinishRollback waits for the pods of the previous version, which Install or Helm has
 // applied, and removes the CRDs that they do not use. Otherwise
 // the API server would accept access controls that nothing enforces.
-func (c *Cluster) FinishRollback(ctx context.Context, o options.Options, report func(Step)) error {
+func (c *Cluster) FinishRollback(ctx context.Context, o options.Options, report func(progress.Step)) error {
 	workloads, err := chart.Workloads(o)
 	if err == nil {
 		workloads, err = c.api.existing(ctx, workloads) // With Helm, the former values decide.
@@ -126,7 +127,7 @@ func (c *Cluster) FinishRollback(ctx context.Context, o options.Options, report 
 	}
 
 	for _, k := range kinds.All.Where(func(k kinds.Kind) bool { return k.Owned() && version.After(k.Since, version.Previous) }) {
-		for _, crd := range c.keepUsed(ctx, []kube.Entry{ownedCRD(k)}, kube.OfKind(k.APIVersion(), k.Name), func(s Step) {
+		for _, crd := range c.keepUsed(ctx, []kube.Entry{ownedCRD(k)}, kube.OfKind(k.APIVersion(), k.Name), func(s progress.Step) {
 			s.Text = "it has objects, which nothing enforces"
 			report(s)
 		}) {
@@ -139,7 +140,7 @@ func (c *Cluster) FinishRollback(ctx context.Context, o options.Options, report 
 }
 
 // openNewNodes removes the controller's taints, which the previous controller does not know.
-func (c *Cluster) openNewNodes(ctx context.Context, o options.Options, report func(Step)) error {
+func (c *Cluster) openNewNodes(ctx context.Context, o options.Options, report func(progress.Step)) error {
 	if o.Mode != options.ModeChained || errors.Is(ctx.Err(), context.Canceled) {
 		return nil
 	}
@@ -150,7 +151,7 @@ func (c *Cluster) openNewNodes(ctx context.Context, o options.Options, report fu
 
 	untainted, err := newnodes.RemoveAll(ctx, c.api.Core)
 	if len(untainted) > 0 {
-		report(Step{Object: "startup taint of " + summarizeNodes(untainted), Did: Deleted})
+		report(progress.Step{Object: "startup taint of " + summarizeNodes(untainted), Did: progress.Deleted})
 	}
 	return err
 }

@@ -17,7 +17,7 @@ import (
 // checkStoreRollout is checkStoreChange for a StatefulSet whose pods may not run
 // the installed options, because a rollout is under way or has failed.
 func (pf preflight) checkStoreRollout(ctx context.Context, has, o options.Options) error {
-	store, err := findObject[appsv1.StatefulSet](ctx, pf.api, o.Namespace, StoreName)
+	store, err := kube.Find[appsv1.StatefulSet](ctx, pf.api.Client, o.Namespace, StoreName)
 	if err != nil {
 		return err
 	} else if store == nil {

@@ -20,6 +20,7 @@ import (
 	"causeway/internal/kinds"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/sample"
+	"causeway/k8s/install/progress"
 	"causeway/k8s/objects"
 	"causeway/lb/gateway"
 	"causeway/lb/gateway/routepolicy"
@@ -41,7 +42,7 @@ func TestRoutePolicyResource(t *testing.T) {
 	c, err := Open(cp.admin)
 	must(err)
 	o := sample.Minimal()
-	quiet := func(Step) {}
+	quiet := func(progress.Step) {}
 	access, err := kube.Entries(slices.Concat([]runtime.Object{ownedCRD(kinds.Named(routepolicy.Kind)).Unstructured}, controllerAccess(o)))
 	must(err)
 	must(c.api.apply(ctx, access, false, false, quiet))

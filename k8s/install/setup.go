@@ -13,17 +13,12 @@ import (
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/naming"
 	"causeway/k8s/install/options"
+	"causeway/k8s/install/progress"
 )
 
 // ErrRejected means that [Cluster.Prepare] has changed nothing, because the
 // release's values cannot work. Retrying does not help.
 var ErrRejected = errors.New("the release was rejected")
-
-// Outcomes of the steps that describe the cluster instead of an object.
-const (
-	Detected = "detected"
-	Warning  = "warning"
-)
 
 // A setup is a change to a release that the checks have accepted.
 type setup struct {
@@ -34,7 +29,7 @@ type setup struct {
 
 // checkRelease converts a release's values, and checks them as the CLI checks its
 // flags. It changes nothing.
-func (c *Cluster) checkRelease(ctx context.Context, p Preparation, report func(Step)) (*setup, error) {
+func (c *Cluster) checkRelease(ctx context.Context, p Preparation, report func(progress.Step)) (*setup, error) {
 	given, err := options.ParseRelease(p.Release, p.Namespace, p.Values)
 	if err != nil {
 		return nil, err
@@ -58,10 +53,10 @@ func (c *Cluster) checkRelease(ctx context.Context, p Preparation, report func(S
 	o := &r.Options
 	found, err := c.Plan(ctx, has, o, r.Planning)
 	for _, text := range found.Detected {
-		report(Step{Object: text, Did: Detected})
+		report(progress.Step{Object: text, Did: progress.Detected})
 	}
 	for _, text := range found.Warnings {
-		report(Step{Object: text, Did: Warning})
+		report(progress.Step{Object: text, Did: progress.Warning})
 	}
 	if err != nil {
 		return nil, err
@@ -96,7 +91,7 @@ func (e helmError) Error() string {
 
 // deleteFinishedJobs deletes the setup Jobs of earlier values. Helm leaves those
 // that failed, and kubectl all of them.
-func (c *Cluster) deleteFinishedJobs(ctx context.Context, namespace string, report func(Step)) error {
+func (c *Cluster) deleteFinishedJobs(ctx context.Context, namespace string, report func(progress.Step)) error {
 	kind := kube.OfKind("batch/v1", "Job")
 	kind.SetNamespace(namespace)
 	jobs, err := c.api.Resource(kind).List(ctx, metav1.ListOptions{LabelSelector: naming.LabelComponent + "=" + naming.SetupComponent})
@@ -112,7 +107,7 @@ func (c *Cluster) deleteFinishedJobs(ctx context.Context, namespace string, repo
 		if err != nil && !apierrors.IsNotFound(err) {
 			return c.api.Explain(kube.Entry{Unstructured: &job}, err)
 		}
-		report(Step{Object: kube.Entry{Unstructured: &job}.String(), Did: Deleted})
+		report(progress.Step{Object: kube.Entry{Unstructured: &job}.String(), Did: progress.Deleted})
 	}
 	return nil
 }

@@ -23,6 +23,7 @@ import (
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/sample"
 	"causeway/k8s/install/options"
+	"causeway/k8s/install/progress"
 )
 
 // releaseTest plays Helm and the setup Job against a control plane without nodes.
@@ -81,7 +82,7 @@ func (r *releaseTest) setup(o options.Options, values string) (steps stepLog, er
 	}
 	testenv.Within(r.T, time.Minute, "the setup Job ends", func() bool {
 		steps = nil
-		if err = r.job.Prepare(r.Context(), p, func(s Step) { steps = append(steps, s) }); err != nil {
+		if err = r.job.Prepare(r.Context(), p, func(s progress.Step) { steps = append(steps, s) }); err != nil {
 			r.Log(err)
 		}
 		return err == nil || errors.Is(err, ErrRejected)
@@ -106,7 +107,7 @@ func (r *releaseTest) rejects(o options.Options, values, want string) {
 	if flag := anyFlag.FindString(strings.ReplaceAll(err.Error(), "uninstall --purge", "")); flag != "" {
 		r.Errorf("%s: the error names the flag%s: %v", values, flag, err)
 	}
-	if slices.ContainsFunc(steps, func(s Step) bool { return s.Did != Detected && s.Did != Warning }) {
+	if slices.ContainsFunc(steps, func(s progress.Step) bool { return s.Did != progress.Detected && s.Did != progress.Warning }) {
 		r.Errorf("%s: rejected after %v", values, steps)
 	}
 }

@@ -9,23 +9,25 @@ import (
 	"causeway/internal/kinds"
 	"causeway/internal/version"
 	"causeway/k8s/install/options"
+	"causeway/k8s/install/progress"
+	"causeway/k8s/install/rbac"
 	"causeway/k8s/internal/peerings"
 	policykinds "causeway/policy/manifest"
 )
 
 // checkReleaseClosures does in the setup Job what the CLI does before an upgrade from 0.6.0. The
 // Job has no access to the agents, so it knows nothing about peers and tokens.
-func (c *Cluster) checkReleaseClosures(ctx context.Context, r options.Release, report func(Step)) error {
+func (c *Cluster) checkReleaseClosures(ctx context.Context, r options.Release, report func(progress.Step)) error {
 	if !r.Previous.IsCurrent {
 		return nil
 	}
 
 	lines, err := c.Closures(ctx, r.Options, MeshState{})
 	for _, line := range lines {
-		report(Step{Object: "with " + version.Number + ", " + line, Did: Warning})
+		report(progress.Step{Object: "with " + version.Number + ", " + line, Did: progress.Warning})
 	}
 	if err != nil {
-		report(Step{Object: "the upgrade may close more than is listed: " + err.Error(), Did: Warning})
+		report(progress.Step{Object: "the upgrade may close more than is listed: " + err.Error(), Did: progress.Warning})
 	}
 
 	if r.SkipChecks {
@@ -37,18 +39,18 @@ func (c *Cluster) checkReleaseClosures(ctx context.Context, r options.Release, r
 // closureRules let the setup Job run checkReleaseClosures.
 func closureRules() []rbacv1.PolicyRule {
 	rules := []rbacv1.PolicyRule{
-		rule("", []string{"namespaces"}, "list"), rule(discoveryv1.GroupName, []string{"endpointslices"}, "list"),
+		rbac.Rule("", []string{"namespaces"}, "list"), rbac.Rule(discoveryv1.GroupName, []string{"endpointslices"}, "list"),
 	}
 	for _, k := range append(kinds.For(kinds.Policy), kinds.Named(peerings.Kind)) {
-		rules = append(rules, rule(k.Group, []string{k.Resource}, "list"))
+		rules = append(rules, rbac.Rule(k.Group, []string{k.Resource}, "list"))
 	}
 
 	var crds []string
 	for _, t := range policykinds.PluginTypes {
-		rules = append(rules, rule(t.Group, []string{t.Resource}, "list"))
+		rules = append(rules, rbac.Rule(t.Group, []string{t.Resource}, "list"))
 		if t.Aggregated {
 			crds = append(crds, t.CRDName())
 		}
 	}
-	return append(rules, named(rule("apiextensions.k8s.io", []string{"customresourcedefinitions"}, "get"), crds...))
+	return append(rules, rbac.Named(rbac.Rule("apiextensions.k8s.io", []string{"customresourcedefinitions"}, "get"), crds...))
 }

@@ -13,6 +13,7 @@ import (
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/sample"
 	"causeway/k8s/install/options"
+	"causeway/k8s/install/progress"
 )
 
 func TestSetupNamesWhatAnUpgradeCloses(t *testing.T) {
@@ -50,7 +51,7 @@ func TestSetupNamesWhatAnUpgradeCloses(t *testing.T) {
 		"open the VXLAN port 4799/udp":                           true,
 		"may close more":                                         false,
 	} {
-		if slices.ContainsFunc(steps, func(s Step) bool { return strings.Contains(s.Object, text) }) != want {
+		if slices.ContainsFunc(steps, func(s progress.Step) bool { return strings.Contains(s.Object, text) }) != want {
 			t.Errorf("whether the Job reports %q is not %t: %v", text, want, steps)
 		}
 	}

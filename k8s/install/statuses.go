@@ -14,6 +14,7 @@ import (
 
 	"causeway/internal/kinds"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/progress"
 	"causeway/k8s/internal/peerings"
 	"causeway/k8s/watch"
 	"causeway/lb/gateway"
@@ -41,7 +42,7 @@ func (s sweeper) resetStatuses(ctx context.Context) (failed error) {
 		})
 		failed = errors.Join(failed, err)
 		if reset > 0 {
-			s.report(Step{Object: "status of " + k.Resource, Did: Deleted, Text: fmt.Sprint(reset)})
+			s.report(progress.Step{Object: "status of " + k.Resource, Did: progress.Deleted, Text: fmt.Sprint(reset)})
 		}
 	}
 	return failed

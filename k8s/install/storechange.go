@@ -16,6 +16,7 @@ import (
 	"causeway/k8s/install/internal/chart"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/options"
+	"causeway/k8s/install/progress"
 )
 
 // This file checks and awaits changes to a running etcd. The controller makes them.
@@ -107,7 +108,7 @@ func isReady(p *corev1.Pod) bool {
 
 // awaitMembers waits until the controller has added, moved and removed members as the
 // options say. The controller must be ready.
-func (c *apiClient) awaitMembers(ctx context.Context, o options.Options, report func(Step)) error {
+func (c *apiClient) awaitMembers(ctx context.Context, o options.Options, report func(progress.Step)) error {
 	const object = "etcd members"
 	last := ""
 	for {
@@ -119,13 +120,13 @@ func (c *apiClient) awaitMembers(ctx context.Context, o options.Options, report 
 			r := stored.Report
 			if (r.Want == o.Etcd.Members || o.GrowsStore) && slices.Equal(r.Listed, o.Etcd.Nodes) && !r.Busy {
 				if last != "" {
-					report(Step{Object: object, Did: Ready})
+					report(progress.Step{Object: object, Did: progress.Ready})
 				}
 				return nil
 			}
 			if text := strings.Join(slices.Concat(r.Problems, r.Changes), "; "); text != last && text != "" {
 				last = text
-				report(Step{Object: object, Did: Waiting, Text: text})
+				report(progress.Step{Object: object, Did: progress.Waiting, Text: text})
 			}
 		}
 		if !wait.Sleep(ctx, pollInterval) {

@@ -14,6 +14,7 @@ import (
 	"causeway/k8s/install/internal/naming"
 	"causeway/k8s/install/internal/sample"
 	"causeway/k8s/install/options"
+	"causeway/k8s/install/progress"
 )
 
 func TestStoreKeepsItsMajority(t *testing.T) {
@@ -78,7 +79,7 @@ func testMove(t *testing.T, c *testClient, o options.Options) {
 		to, node string
 	}{{true, "host4", "host3"}, {false, "host4", "host4"}, {false, "host3", "host3"}} {
 		o.Etcd.Nodes[2] = step.to
-		if err := c.Install(t.Context(), o, Settings{DryRun: step.dry, Report: func(Step) {}}); err != nil {
+		if err := c.Install(t.Context(), o, Settings{DryRun: step.dry, Report: func(progress.Step) {}}); err != nil {
 			t.Fatal(err)
 		}
 		spec, err := c.CoreV1().ConfigMaps(o.Namespace).Get(t.Context(), StoreName, metav1.GetOptions{})

@@ -20,6 +20,7 @@ import (
 	"causeway/k8s/install/internal/jsontree"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/options"
+	"causeway/k8s/install/progress"
 )
 
 // This file prepares etcd's volumes and StatefulSet for the objects that Install or
@@ -79,7 +80,7 @@ func smallClaims(store *etcdkeeper.Objects, size string) (small []*corev1.Persis
 }
 
 // prepareStore finds or places etcd's data, and grows its volumes.
-func (c *apiClient) prepareStore(ctx context.Context, o options.Options, report func(Step)) error {
+func (c *apiClient) prepareStore(ctx context.Context, o options.Options, report func(progress.Step)) error {
 	keeper := c.keeper(o.Namespace)
 	set, err := chart.StoreStatefulSet(o)
 	if err != nil {
@@ -104,7 +105,7 @@ func (c *apiClient) prepareStore(ctx context.Context, o options.Options, report 
 		return fmt.Errorf("prepare etcd's volumes: %w", err)
 	}
 	if before.Record == nil {
-		step := Step{Object: "ConfigMap " + o.Namespace + "/" + etcdkeeper.StateName, Did: Created}
+		step := progress.Step{Object: "ConfigMap " + o.Namespace + "/" + etcdkeeper.StateName, Did: progress.Created}
 		var nodes []string
 		for _, slot := range state.Slots {
 			if slot.Node != "" {
@@ -129,7 +130,7 @@ func (c *apiClient) prepareStore(ctx context.Context, o options.Options, report 
 			return err
 		}
 		object := "PersistentVolumeClaim " + o.Namespace + "/" + claim.Name
-		report(Step{Object: object, Did: Configured, Text: o.Etcd.StorageSize})
+		report(progress.Step{Object: object, Did: progress.Configured, Text: o.Etcd.StorageSize})
 	}
 	if before.Set == nil || sameClaim(before.Set.Spec.VolumeClaimTemplates[0], set.Spec.VolumeClaimTemplates[0]) {
 		return nil
@@ -150,7 +151,7 @@ func specOf(e *unstructured.Unstructured) map[string]any { return e.Object["spec
 
 // replaceClaimTemplates recreates the StatefulSet with the claim templates of wanted,
 // which are immutable. The pods keep running, and the new StatefulSet adopts them.
-func (c *apiClient) replaceClaimTemplates(ctx context.Context, wanted kube.Entry, report func(Step)) error {
+func (c *apiClient) replaceClaimTemplates(ctx context.Context, wanted kube.Entry, report func(progress.Step)) error {
 	client := c.Resource(wanted)
 	live, err := client.Get(ctx, StoreName, metav1.GetOptions{})
 	if err != nil {
@@ -184,7 +185,7 @@ func (c *apiClient) replaceClaimTemplates(ctx context.Context, wanted kube.Entry
 	if err != nil {
 		return c.Explain(wanted, err)
 	}
-	report(Step{Object: wanted.String(), Did: Configured, Text: "recreated with a new claim template"})
+	report(progress.Step{Object: wanted.String(), Did: progress.Configured, Text: "recreated with a new claim template"})
 	return nil
 }
 

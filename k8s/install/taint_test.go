@@ -19,6 +19,7 @@ import (
 	"causeway/k8s/install/internal/naming"
 	"causeway/k8s/install/internal/sample"
 	"causeway/k8s/install/options"
+	"causeway/k8s/install/progress"
 	"causeway/k8s/newnodes"
 	"causeway/k8s/objects"
 )
@@ -220,7 +221,7 @@ func testNewNodes(t *testing.T, cp *controlPlane, c *testClient) {
 	o.Namespace = DefaultNamespace
 	short, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	if err := c.FinishRollback(short, o, func(Step) {}); err == nil {
+	if err := c.FinishRollback(short, o, func(progress.Step) {}); err == nil {
 		t.Error("the rollback has finished without ready pods")
 	}
 	node, err := nodes.Get(ctx, "podless", metav1.GetOptions{})

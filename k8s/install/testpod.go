@@ -18,6 +18,7 @@ import (
 	"causeway/k8s/install/internal/naming"
 	"causeway/k8s/install/internal/podstatus"
 	"causeway/k8s/install/options"
+	"causeway/k8s/install/progress"
 )
 
 // Agents, etcd and the controller use the host network, so they become ready even if
@@ -38,7 +39,7 @@ var errNoCause = errors.New("the kubelet has reported no cause: see its log")
 // RunTestPod starts a pod in the pod network of a ready installation, and deletes it
 // again. It fails if the pod does not start on its node. If the cluster does not
 // admit the pod, or ctx expires before a cause is known, it only reports a warning.
-func RunTestPod(ctx context.Context, c *Cluster, o options.Options, report func(Step)) error {
+func RunTestPod(ctx context.Context, c *Cluster, o options.Options, report func(progress.Step)) error {
 	patience, cancel := context.WithTimeoutCause(ctx, testPodPatience, errNoCause)
 	defer cancel()
 
@@ -47,7 +48,7 @@ func RunTestPod(ctx context.Context, c *Cluster, o options.Options, report func(
 		return ctx.Err()
 	}
 	if errors.Is(err, errUntested) {
-		report(Step{Object: "test pod", Did: Warning, Text: err.Error()})
+		report(progress.Step{Object: "test pod", Did: progress.Warning, Text: err.Error()})
 		return nil
 	}
 	return err
@@ -57,7 +58,7 @@ func RunTestPod(ctx context.Context, c *Cluster, o options.Options, report func(
 type podTest struct {
 	api      *apiClient
 	rollouts rolloutWaiter
-	report   func(Step)
+	report   func(progress.Step)
 }
 
 func (t podTest) run(ctx context.Context, o options.Options) error {
@@ -82,7 +83,7 @@ func (t podTest) run(ctx context.Context, o options.Options) error {
 	if taint != "" {
 		text += "; your pods need a toleration, because every node with an agent has a taint, such as " + taint
 	}
-	t.report(Step{Object: "test pod", Did: Ready, Text: text})
+	t.report(progress.Step{Object: "test pod", Did: progress.Ready, Text: text})
 	return nil
 }
 
@@ -140,7 +141,7 @@ func (t podTest) await(ctx context.Context, pod *corev1.Pod) error {
 			return fmt.Errorf("%w: %w", errUntested, err)
 		case why != "" && why != cause:
 			cause = why
-			t.report(Step{Object: "test pod", Did: Waiting, Text: why})
+			t.report(progress.Step{Object: "test pod", Did: progress.Waiting, Text: why})
 		}
 
 		// Waiting does not fix a wrong directory.
@@ -183,6 +184,6 @@ func (t podTest) delete(ctx context.Context, pod *corev1.Pod) {
 	err := t.api.Core.Delete().Namespace(pod.Namespace).Resource("pods").Name(pod.Name).
 		Body(metav1.NewDeleteOptions(0)).Do(ctx).Error()
 	if err != nil && !apierrors.IsNotFound(err) {
-		t.report(Step{Object: "Pod " + pod.Namespace + "/" + pod.Name, Did: Left, Text: "warning: " + err.Error()})
+		t.report(progress.Step{Object: "Pod " + pod.Namespace + "/" + pod.Name, Did: progress.Left, Text: "warning: " + err.Error()})
 	}
 }

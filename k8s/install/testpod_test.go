@@ -12,6 +12,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"causeway/k8s/install/internal/sample"
+	"causeway/k8s/install/progress"
 )
 
 func TestRunTestPod(t *testing.T) {
@@ -64,8 +65,8 @@ func TestRunTestPod(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		var steps []Step
-		err = RunTestPod(ctx, c, sample.Minimal(), func(s Step) { steps = append(steps, s) })
+		var steps []progress.Step
+		err = RunTestPod(ctx, c, sample.Minimal(), func(s progress.Step) { steps = append(steps, s) })
 		if (err != nil) != tc.fails || !strings.Contains(fmt.Sprint(steps, err), tc.want) || deleted != tc.created {
 			t.Errorf("%s: steps %v, error %v, deleted %t; want %q", name, steps, err, deleted, tc.want)
 		}

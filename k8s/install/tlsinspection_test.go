@@ -9,6 +9,7 @@ import (
 	"causeway/internal/dev/testenv"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/sample"
+	"causeway/k8s/install/progress"
 )
 
 func TestTLSInspectionInstallsOnlyTheGrantCRD(t *testing.T) {
@@ -16,9 +17,9 @@ func TestTLSInspectionInstallsOnlyTheGrantCRD(t *testing.T) {
 	o := sample.Minimal()
 	o.TLSInspection.Enabled = true
 	for name, install := range map[string]func(*testClient) error{
-		"CLI": func(c *testClient) error { return c.Install(t.Context(), o, Settings{Report: func(Step) {}}) },
+		"CLI": func(c *testClient) error { return c.Install(t.Context(), o, Settings{Report: func(progress.Step) {}}) },
 		"Helm": func(c *testClient) error {
-			return c.Prepare(t.Context(), Preparation{Namespace: o.Namespace, TLSInspection: true}, func(Step) {})
+			return c.Prepare(t.Context(), Preparation{Namespace: o.Namespace, TLSInspection: true}, func(progress.Step) {})
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -22,11 +22,12 @@ import (
 	"causeway/k8s/install/internal/naming"
 	"causeway/k8s/install/internal/podstatus"
 	"causeway/k8s/install/options"
+	"causeway/k8s/install/progress"
 )
 
 // Wait blocks until all pods of an installation are ready and up to date. If ctx
 // is done first, the error describes what was still pending.
-func (c *Cluster) Wait(ctx context.Context, o options.Options, report func(Step)) error {
+func (c *Cluster) Wait(ctx context.Context, o options.Options, report func(progress.Step)) error {
 	workloads, err := chart.Workloads(o)
 	if err != nil {
 		return err
@@ -40,7 +41,7 @@ func (c *Cluster) Wait(ctx context.Context, o options.Options, report func(Step)
 // rolloutWaiter waits for the pods of workloads and Jobs, and explains delays.
 type rolloutWaiter struct{ api *apiClient }
 
-func (rw rolloutWaiter) waitForAll(ctx context.Context, objects []runtime.Object, report func(Step)) error {
+func (rw rolloutWaiter) waitForAll(ctx context.Context, objects []runtime.Object, report func(progress.Step)) error {
 	all, err := kube.Entries(kube.WithKinds(objects))
 	if err != nil {
 		return err
@@ -73,7 +74,7 @@ type diagnosis struct {
 }
 
 // waitFor polls one object until its pods are ready, and reports its progress.
-func (rw rolloutWaiter) waitFor(ctx context.Context, e kube.Entry, report func(Step)) error {
+func (rw rolloutWaiter) waitFor(ctx context.Context, e kube.Entry, report func(progress.Step)) error {
 	component := e.GetLabels()[naming.LabelComponent]
 	lastStatus := "no status seen"
 	var last diagnosis
@@ -95,14 +96,14 @@ func (rw rolloutWaiter) waitFor(ctx context.Context, e kube.Entry, report func(S
 		case err != nil:
 			return err
 		case done:
-			report(Step{Object: e.String(), Did: Ready, Text: text})
+			report(progress.Step{Object: e.String(), Did: progress.Ready, Text: text})
 			return nil
 		case time.Since(hopeful) > podstatus.FailurePatience:
 			return fmt.Errorf("%s: an agent keeps failing (%s): fix the cause, or correct the options with "+
 				"clustermesh upgrade", e, last.hopeless)
 		case text != lastStatus:
 			lastStatus = text
-			report(Step{Object: e.String(), Did: Waiting, Text: text})
+			report(progress.Step{Object: e.String(), Did: progress.Waiting, Text: text})
 		}
 		select {
 		case <-ctx.Done():
@@ -122,7 +123,7 @@ func (rw rolloutWaiter) poll(
 	if err != nil {
 		return "", false, rw.api.Explain(e, err)
 	}
-	text, done, err = progress(object)
+	text, done, err = rolloutProgress(object)
 	if err != nil || done {
 		return text, done, err
 	}
@@ -162,8 +163,8 @@ func (rw rolloutWaiter) diagnose(ctx context.Context, e kube.Entry, component st
 	return diagnosis{why, expires, podstatus.HopelessAgent(e.Unstructured, pods, w)}, nil
 }
 
-// progress reports how many of a workload's pods are up to date and ready.
-func progress(object *unstructured.Unstructured) (text string, done bool, err error) {
+// rolloutProgress reports how many of a workload's pods are up to date and ready.
+func rolloutProgress(object *unstructured.Unstructured) (text string, done bool, err error) {
 	var want, updated, ready int32
 	var seen bool
 	switch object.GetKind() {

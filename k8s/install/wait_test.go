@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/progress"
 )
 
 // The CLI's exit code 130 depends on the error.
@@ -16,7 +17,7 @@ func TestAnInterruptedWaitIsNoTimeout(t *testing.T) {
 	agents.SetNamespace(DefaultNamespace)
 	agents.SetName(AgentName)
 
-	err := clusterOf(t, nil).rollouts.waitFor(ctx, agents, func(Step) {})
+	err := clusterOf(t, nil).rollouts.waitFor(ctx, agents, func(progress.Step) {})
 	if !errors.Is(err, context.Canceled) {
 		t.Errorf("got %v, want an interruption", err)
 	}

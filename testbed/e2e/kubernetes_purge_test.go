@@ -16,6 +16,7 @@ import (
 	"causeway/internal/dev/testenv"
 	"causeway/internal/installopt"
 	"causeway/k8s/install"
+	"causeway/k8s/install/progress"
 	"causeway/testbed"
 )
 
@@ -118,7 +119,7 @@ func TestKubernetesUninstallUnderTraffic(t *testing.T) {
 			"upgrade --dry-run -o yaml --service-cidr=10.96.0.0/12": "Services use 100.64.",
 		} {
 			out, err := m.clustermesh(append(strings.Fields(command), "--context=east")...)
-			if err == nil || !strings.Contains(out, want) || strings.Contains(out, install.Configured) {
+			if err == nil || !strings.Contains(out, want) || strings.Contains(out, progress.Configured) {
 				m.Errorf("%s: got %v, want only %q:\n%s", command, err, want, out)
 			}
 		}

@@ -9,6 +9,7 @@ import (
 	"causeway/cmd/clustermesh/internal/render"
 	"causeway/k8s/install"
 	"causeway/k8s/install/options"
+	"causeway/k8s/install/progress"
 )
 
 // NewCleanNodesCommand returns the command of the Helm chart's post-delete hook.
@@ -42,7 +43,7 @@ helm uninstall. To do the same later, run clustermesh uninstall.`,
 
 // cleanLeftovers is "uninstall" for an installation that has left no options.
 func cleanLeftovers(
-	ctx context.Context, e *cli.Env, c *install.Cluster, o options.Options, yes, purge bool, report func(install.Step),
+	ctx context.Context, e *cli.Env, c *install.Cluster, o options.Options, yes, purge bool, report func(progress.Step),
 ) error {
 	what := "Clean its nodes"
 	if purge {
@@ -65,8 +66,8 @@ func cleanLeftovers(
 		return err
 	}
 
-	report(install.Step{
-		Object: "Namespace " + o.Namespace, Did: install.Left,
+	report(progress.Step{
+		Object: "Namespace " + o.Namespace, Did: progress.Left,
 		Text: "it has the CA and etcd's volume claims: delete it with kubectl, unless you plan to reinstall",
 	})
 	return nil

@@ -12,6 +12,7 @@ import (
 
 	"causeway/k8s/install"
 	"causeway/k8s/install/options"
+	"causeway/k8s/install/progress"
 )
 
 func TestPurgeWithoutOptionsDeletesKeys(t *testing.T) {
@@ -38,7 +39,7 @@ func TestPurgeWithoutOptionsDeletesKeys(t *testing.T) {
 	for _, purge := range []bool{false, true} {
 		applied.Store("")
 		o := options.Options{Namespace: "mesh", Image: "example.com/causeway:v1"}
-		err := cleanLeftovers(t.Context(), nil, c, o, true, purge, func(install.Step) {})
+		err := cleanLeftovers(t.Context(), nil, c, o, true, purge, func(progress.Step) {})
 
 		set := applied.Load().(string)
 		if set == "" || strings.Contains(set, install.EnvPurge) != purge {

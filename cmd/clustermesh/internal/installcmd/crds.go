@@ -3,11 +3,12 @@ package installcmd
 import (
 	"fmt"
 
+	"github.com/spf13/cobra"
+
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/render"
 	"causeway/k8s/install"
-
-	"github.com/spf13/cobra"
+	"causeway/k8s/install/progress"
 )
 
 func NewCRDsCommand(e *cli.Env) *cobra.Command {
@@ -44,6 +45,6 @@ installed in that cluster. Without these flags, all CRDs are printed and no clus
 }
 
 // reportOmitted notes on stderr that an object is missing from a printed manifest.
-func (ins installer) reportOmitted(s install.Step) {
+func (ins installer) reportOmitted(s progress.Step) {
 	fmt.Fprintf(ins.Err, "omitted %s: %s\n", render.Printable(s.Object), render.Printable(s.Text))
 }

@@ -18,6 +18,7 @@ import (
 	"causeway/internal/version"
 	"causeway/k8s/install"
 	"causeway/k8s/install/options"
+	"causeway/k8s/install/progress"
 )
 
 // installFlags are an installation's options on the command line.
@@ -206,8 +207,8 @@ func (ins installer) install(cmd *cobra.Command, i *installFlags, upgrade bool) 
 	}
 	created := false
 	say := ins.reportSteps(i.f, i.dry)
-	report := func(s install.Step) {
-		created = created || s.Did == install.Created
+	report := func(s progress.Step) {
+		created = created || s.Did == progress.Created
 		say(s)
 	}
 	settings.Report = report
@@ -304,21 +305,21 @@ func (i *installFlags) options(
 }
 
 // dryRunActions holds a dry run's wording for each action.
-var dryRunActions = map[string]string{install.Created: "would create", install.Configured: "would change", install.Deleted: "would delete"}
+var dryRunActions = map[string]string{progress.Created: "would create", progress.Configured: "would change", progress.Deleted: "would delete"}
 
 // reportSteps prints the action taken on each object, or with dry the planned action.
-func (ins installer) reportSteps(f render.Format, dry bool) func(install.Step) {
+func (ins installer) reportSteps(f render.Format, dry bool) func(progress.Step) {
 	p := ins.Printer()
-	width := len(install.Configured)
+	width := len(progress.Configured)
 	if dry {
-		width = len(dryRunActions[install.Created])
+		width = len(dryRunActions[progress.Created])
 	}
-	return func(s install.Step) {
+	return func(s progress.Step) {
 		if f != render.FormatTable {
 			_ = render.Encode(ins.Out, f, s, true)
 			return
 		}
-		color := map[string]string{install.Unchanged: render.Faint, install.Waiting: render.Faint, install.Ready: render.Green, install.Deleted: render.Yellow}[s.Did]
+		color := map[string]string{progress.Unchanged: render.Faint, progress.Waiting: render.Faint, progress.Ready: render.Green, progress.Deleted: render.Yellow}[s.Did]
 		text := ""
 		if s.Text != "" {
 			text = "  " + render.Printable(s.Text)

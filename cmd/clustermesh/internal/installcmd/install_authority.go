@@ -18,6 +18,7 @@ import (
 	"causeway/identity/pki"
 	"causeway/k8s/install"
 	"causeway/k8s/install/options"
+	"causeway/k8s/install/progress"
 	"causeway/k8s/remote"
 	"causeway/observe/api"
 )
@@ -77,7 +78,7 @@ func (ins installer) replaceReleaseCA(cmd *cobra.Command, i *installFlags, c *in
 
 // replaceCA creates a new CA. An agent writes it to etcd first, because etcd's
 // members validate their files against the stored CA.
-func (i *installFlags) replaceCA(ctx context.Context, c *install.Cluster, o options.Options, report func(install.Step)) error {
+func (i *installFlags) replaceCA(ctx context.Context, c *install.Cluster, o options.Options, report func(progress.Step)) error {
 	a, err := pki.NewAuthority(o.ClusterName, time.Now())
 	if err != nil {
 		return err

@@ -8,23 +8,23 @@ import (
 	"time"
 
 	"causeway/cmd/clustermesh/internal/cli"
-	"causeway/k8s/install"
+	"causeway/k8s/install/progress"
 	"causeway/k8s/remote"
 	"causeway/observe/api"
 )
 
 // awaitMigration returns once the shared credentials no longer work.
-func (i *installFlags) awaitMigration(ctx context.Context, report func(install.Step)) error {
+func (i *installFlags) awaitMigration(ctx context.Context, report func(progress.Step)) error {
 	const object = "per-node credentials"
 	for output := ""; ; {
-		progress := i.migrationProgress(ctx)
+		remaining := i.migrationProgress(ctx)
 		switch {
-		case progress == "":
-			report(install.Step{Object: object, Did: install.Ready, Text: "nodes have no shared etcd user and no CA key"})
+		case remaining == "":
+			report(progress.Step{Object: object, Did: progress.Ready, Text: "nodes have no shared etcd user and no CA key"})
 			return nil
-		case progress != output && ctx.Err() == nil:
-			output = progress
-			report(install.Step{Object: object, Did: install.Waiting, Text: progress})
+		case remaining != output && ctx.Err() == nil:
+			output = remaining
+			report(progress.Step{Object: object, Did: progress.Waiting, Text: remaining})
 		}
 		select {
 		case <-time.After(time.Second):

@@ -13,6 +13,7 @@ import (
 	"causeway/internal/version"
 	"causeway/k8s/install"
 	"causeway/k8s/install/options"
+	"causeway/k8s/install/progress"
 	"causeway/k8s/rollback"
 	"causeway/observe/api"
 )
@@ -185,14 +186,14 @@ func (r *rollbackFlags) preflight(ctx context.Context, c *install.Cluster, o opt
 }
 
 func (r *rollbackFlags) apply(
-	ctx context.Context, c *install.Cluster, o options.Options, revision int, imageVersion string, report func(install.Step),
+	ctx context.Context, c *install.Cluster, o options.Options, revision int, imageVersion string, report func(progress.Step),
 ) (err error) {
 	if o.Release != "" {
 		err = helmRelease{r.kube, o.Release}.rollBack(ctx, revision, r.timeout, report)
 	} else {
 		settings := install.Settings{ImageVersion: imageVersion, ForceConflicts: r.forceConflicts}
-		settings.Report = func(s install.Step) {
-			if s.Did != install.Unchanged {
+		settings.Report = func(s progress.Step) {
+			if s.Did != progress.Unchanged {
 				report(s)
 			}
 		}
@@ -206,7 +207,7 @@ func (r *rollbackFlags) apply(
 	if err := c.FinishRollback(ctx, o, report); err != nil {
 		return err
 	}
-	report(install.Step{Object: "cluster " + o.ClusterName, Did: install.Ready, Text: "runs " + o.Image})
+	report(progress.Step{Object: "cluster " + o.ClusterName, Did: progress.Ready, Text: "runs " + o.Image})
 	return nil
 }
 

@@ -13,7 +13,7 @@ import (
 
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/internal/version"
-	"causeway/k8s/install"
+	"causeway/k8s/install/progress"
 	"causeway/k8s/rollback"
 )
 
@@ -82,9 +82,9 @@ func (h helmRelease) plan(ctx context.Context, p *rollbackPlan) error {
 	return nil
 }
 
-func (h helmRelease) rollBack(ctx context.Context, revision int, timeout time.Duration, report func(install.Step)) error {
+func (h helmRelease) rollBack(ctx context.Context, revision int, timeout time.Duration, report func(progress.Step)) error {
 	number := strconv.Itoa(revision)
-	report(install.Step{Object: "Helm release " + h.name, Did: install.Waiting, Text: "returning to revision " + number})
+	report(progress.Step{Object: "Helm release " + h.name, Did: progress.Waiting, Text: "returning to revision " + number})
 	// FinishRollback waits, and explains why a pod is not ready.
 	return h.run(ctx, nil, "rollback --timeout="+timeout.String(), number)
 }

@@ -1,7 +1,9 @@
 package kube
 
 import (
+	"encoding/json"
 	"fmt"
+	"slices"
 
 	"k8s.io/apimachinery/pkg/api/meta"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
@@ -84,4 +86,22 @@ func Condition(object *unstructured.Unstructured, kind string) (message string, 
 		}
 	}
 	return "", false
+}
+
+// SpecManagedBy reports whether an object's spec has field managers, and only
+// the given ones. Labels and annotations, such as Argo CD's, are not ownership.
+func SpecManagedBy(o *unstructured.Unstructured, managers ...string) (managed bool) {
+	for _, f := range o.GetManagedFields() {
+		var fields map[string]json.RawMessage
+		if text, err := json.Marshal(f.FieldsV1); err != nil || json.Unmarshal(text, &fields) != nil {
+			return false
+		}
+		if fields["f:spec"] != nil && f.Subresource == "" {
+			managed = slices.Contains(managers, f.Manager)
+			if !managed {
+				return false
+			}
+		}
+	}
+	return managed
 }

@@ -2,12 +2,14 @@ package kube
 
 import (
 	"context"
+	"fmt"
 	"sync"
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 	rbacv1 "k8s.io/api/rbac/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime"
@@ -134,4 +136,15 @@ func Decode(document []byte) (runtime.Object, error) {
 		return nil, err
 	}
 	return typed, runtime.DefaultUnstructuredConverter.FromUnstructured(object.Object, typed)
+}
+
+// Find is Get, but returns nil if the object does not exist.
+func Find[T any, P Typed[T]](ctx context.Context, c *Client, namespace, name string) (*T, error) {
+	found, err := Get[T, P](ctx, c, namespace, name)
+	if apierrors.IsNotFound(err) {
+		return nil, nil
+	} else if err != nil {
+		return nil, fmt.Errorf("the API server %s: %w", c.Host, err)
+	}
+	return found, nil
 }

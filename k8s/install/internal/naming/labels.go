@@ -36,3 +36,6 @@ func Selector(component string) map[string]string {
 func ObjectMeta(namespace, name, component string) metav1.ObjectMeta {
 	return metav1.ObjectMeta{Name: name, Namespace: namespace, Labels: Labels(component)}
 }
+
+// LabelManagedBy names the tool that owns an object, such as Helm.
+const LabelManagedBy = "app.kubernetes.io/managed-by"

@@ -37,3 +37,6 @@ const (
 	// ConfigDir is where the agent's configuration is mounted.
 	ConfigDir = "/etc/causeway"
 )
+
+// ReasonNotRemoved marks the Events about nodes that an uninstall could not clean.
+const ReasonNotRemoved = "CausewayNotRemoved"

@@ -1,4 +1,6 @@
-package install
+// Package rbac derives the cluster-wide permissions of the agents and the controller from the
+// table of resource kinds.
+package rbac
 
 import (
 	"slices"
@@ -15,10 +17,10 @@ import (
 	policykinds "causeway/policy/manifest"
 )
 
-// AgentRules returns the agent's minimal cluster-wide RBAC rules.
+// Agent returns the agent's minimal cluster-wide RBAC rules.
 // TestKubernetesInstall verifies that agents use every rule and are never
 // denied.
-func AgentRules() []rbacv1.PolicyRule {
+func Agent() []rbacv1.PolicyRule {
 	watched := kinds.For(kinds.Agent)
 	relayed := kinds.For(kinds.Relay)
 	// No Leases: the leader is elected in Causeway's own etcd, which works
@@ -32,56 +34,59 @@ func AgentRules() []rbacv1.PolicyRule {
 		// Problems with a Service are reported as Events on it.
 		{APIGroups: []string{""}, Resources: []string{"events"}, Verbs: []string{"create"}},
 		// Source.Multicluster, on the leader agent. Its other writes need the ClusterRole causeway-agent-mirror.
-		rule(v1beta1.GroupName, kinds.For(kinds.MCS).Resources(""), "list", "watch"),
-		rule(v1beta1.GroupName, kinds.For(kinds.MCS).Resources("/status"), "patch"),
+		Rule(v1beta1.GroupName, kinds.For(kinds.MCS).Resources(""), "list", "watch"),
+		Rule(v1beta1.GroupName, kinds.For(kinds.MCS).Resources("/status"), "patch"),
 	}, watchRules(kinds.Agent, watched.NotIn("", "discovery.k8s.io")), []rbacv1.PolicyRule{
 		// relay.Server: connections from users who may not exec.
-		rule(relay.Group, relayed.Resources(""), "list", "watch", "delete"),
-		rule(relay.Group, relayed.Resources("/status"), "update", "patch"),
+		Rule(relay.Group, relayed.Resources(""), "list", "watch", "delete"),
+		Rule(relay.Group, relayed.Resources("/status"), "update", "patch"),
 	}, crdRules(kinds.For(kinds.Agent|kinds.MCS|kinds.Relay)), pluginPolicyRules())
 }
 
-// ControllerRules returns the controller's cluster-wide RBAC rules. Only the
+// Controller returns the controller's cluster-wide RBAC rules. Only the
 // gateway's can list Secrets.
-func ControllerRules(gateway bool) []rbacv1.PolicyRule {
+func Controller(gateway bool) []rbacv1.PolicyRule {
 	all := kinds.For(kinds.Controller)
 	rules := slices.Concat(
-		watchRules(kinds.Controller, all.In("")), []rbacv1.PolicyRule{rule("", []string{"events"}, "create")},
+		watchRules(kinds.Controller, all.In("")), []rbacv1.PolicyRule{Rule("", []string{"events"}, "create")},
 		holderRules(), watchRules(kinds.Controller, all.NotIn("")), crdRules(all))
 	// Those that the access controls of Services name.
-	rules = append(rules, rule("", []string{"secrets", "configmaps"}, "get"))
+	rules = append(rules, Rule("", []string{"secrets", "configmaps"}, "get"))
 	// Those of introduced clusters.
-	rules = append(rules, rule(peerings.Group, []string{peerings.Resource}, "create", "update"))
+	rules = append(rules, Rule(peerings.Group, []string{peerings.Resource}, "create", "update"))
 	// For causeway.io/external-host and causeway.io/export-services.
 	rules = append(rules,
-		rule(discoveryv1.GroupName, []string{"endpointslices"}, "create", "patch", "delete"),
-		rule(v1beta1.GroupName, []string{v1beta1.ServiceExportPluralName}, "create", "delete"))
+		Rule(discoveryv1.GroupName, []string{"endpointslices"}, "create", "patch", "delete"),
+		Rule(v1beta1.GroupName, []string{v1beta1.ServiceExportPluralName}, "create", "delete"))
 
 	if gateway {
-		rules = append(rules, gatewayRules()...)
+		rules = append(rules, Gateway()...)
 	}
 	return rules
 }
 
-func gatewayCRDNames() []string { return kinds.All.In(naming.GatewayGroup).CRDNames() }
+// GatewayCRDNames lists the CRDs of Gateway API that the controller uses.
+func GatewayCRDNames() []string { return kinds.All.In(naming.GatewayGroup).CRDNames() }
 
-func gatewayRules() []rbacv1.PolicyRule {
+// Gateway returns the rules that a controller needs to serve the gateway.
+func Gateway() []rbacv1.PolicyRule {
 	all := kinds.For(kinds.Gateway)
 	// Each Gateway has a generated Service.
-	rules := append(watchRules(kinds.Gateway, all.In("")), rule("", []string{"services"}, "create", "patch", "delete"))
+	rules := append(watchRules(kinds.Gateway, all.In("")), Rule("", []string{"services"}, "create", "patch", "delete"))
 	rules = slices.Concat(rules, watchRules(kinds.Gateway, all.NotIn("")), crdRules(all))
 
 	// The schemas tell an unknown field's default from a value that somebody has set.
-	definitions := rule("apiextensions.k8s.io", []string{"customresourcedefinitions"}, "get")
-	return append(rules, named(definitions, gatewayCRDNames()...))
+	definitions := Rule("apiextensions.k8s.io", []string{"customresourcedefinitions"}, "get")
+	return append(rules, Named(definitions, GatewayCRDNames()...))
 }
 
-func rule(group string, resources []string, verbs ...string) rbacv1.PolicyRule {
+// Rule allows verbs on resources of one API group.
+func Rule(group string, resources []string, verbs ...string) rbacv1.PolicyRule {
 	return rbacv1.PolicyRule{APIGroups: []string{group}, Resources: resources, Verbs: verbs}
 }
 
-// named restricts a rule to the objects with these names.
-func named(r rbacv1.PolicyRule, names ...string) rbacv1.PolicyRule {
+// Named restricts a rule to the objects with these names.
+func Named(r rbacv1.PolicyRule, names ...string) rbacv1.PolicyRule {
 	r.ResourceNames = names
 	return r
 }
@@ -90,9 +95,9 @@ func named(r rbacv1.PolicyRule, names ...string) rbacv1.PolicyRule {
 func holderRules() []rbacv1.PolicyRule {
 	kind := string(relay.ControllerCommands)
 	return []rbacv1.PolicyRule{
-		rule(relay.Group, []string{kind}, "list", "watch", "delete"),
-		rule(relay.Group, []string{kind + "/status"}, "update", "patch"),
-		named(rule("apiextensions.k8s.io", []string{"customresourcedefinitions"}, "watch"), kind+"."+relay.Group),
+		Rule(relay.Group, []string{kind}, "list", "watch", "delete"),
+		Rule(relay.Group, []string{kind + "/status"}, "update", "patch"),
+		Named(Rule("apiextensions.k8s.io", []string{"customresourcedefinitions"}, "watch"), kind+"."+relay.Group),
 	}
 }
 
@@ -100,9 +105,9 @@ func holderRules() []rbacv1.PolicyRule {
 func watchRules(user kinds.Users, all kinds.List) (rules []rbacv1.PolicyRule) {
 	for ; len(all) > 0; all = all.NotIn(all[0].Group) {
 		group := all[0].Group
-		rules = append(rules, rule(group, all.In(group).Resources(""), "list", "watch"))
+		rules = append(rules, Rule(group, all.In(group).Resources(""), "list", "watch"))
 		if written := all.In(group).Where(func(k kinds.Kind) bool { return k.Status&user != 0 }); len(written) > 0 {
-			rules = append(rules, rule(group, written.Resources("/status"), "patch"))
+			rules = append(rules, Rule(group, written.Resources("/status"), "patch"))
 		}
 	}
 	return rules
@@ -113,7 +118,7 @@ func watchRules(user kinds.Users, all kinds.List) (rules []rbacv1.PolicyRule) {
 func crdRules(all kinds.List) []rbacv1.PolicyRule {
 	allow := func(owned bool, verbs ...string) rbacv1.PolicyRule {
 		names := all.Where(func(k kinds.Kind) bool { return k.Owned() == owned }).CRDNames()
-		return named(rule("apiextensions.k8s.io", []string{"customresourcedefinitions"}, verbs...), names...)
+		return Named(Rule("apiextensions.k8s.io", []string{"customresourcedefinitions"}, verbs...), names...)
 	}
 	// A rule without names would cover all CRDs.
 	return slices.DeleteFunc([]rbacv1.PolicyRule{allow(true, "get", "watch"), allow(false, "watch")},
@@ -124,14 +129,14 @@ func crdRules(all kinds.List) []rbacv1.PolicyRule {
 func pluginPolicyRules() (rules []rbacv1.PolicyRule) {
 	var crds []string
 	for _, t := range policykinds.PluginTypes {
-		rules = append(rules, rule(t.Group, []string{t.Resource}, "list", "watch"))
+		rules = append(rules, Rule(t.Group, []string{t.Resource}, "list", "watch"))
 		crds = append(crds, t.CRDName())
 	}
-	return append(rules, named(rule("apiextensions.k8s.io", []string{"customresourcedefinitions"}, "get", "watch"), crds...))
+	return append(rules, Named(Rule("apiextensions.k8s.io", []string{"customresourcedefinitions"}, "get", "watch"), crds...))
 }
 
-// envoyRules let agents watch Cilium's Envoy configurations.
-func envoyRules() []rbacv1.PolicyRule {
+// Envoy returns the rules that let agents watch Cilium's Envoy configurations.
+func Envoy() []rbacv1.PolicyRule {
 	envoy := kinds.All.Where(func(k kinds.Kind) bool {
 		return k.Resource == envoyconfig.Resource || k.Resource == envoyconfig.ClusterwideResource
 	})
