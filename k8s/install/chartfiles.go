@@ -6,8 +6,11 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"causeway/internal/version"
+	"causeway/k8s/install/internal/chart"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/valuesfile"
+	"causeway/k8s/install/options"
+	"causeway/k8s/install/rbac"
 	"causeway/k8s/relay"
 	"causeway/observe/dashboards"
 )
@@ -29,7 +32,7 @@ kubeVersion: ">=` + minimumVersion + `-0"
 
 // GeneratedChartFiles returns the files of the Helm chart that are not source, by their paths.
 func GeneratedChartFiles() (map[string][]byte, error) {
-	generator := valuesfile.Generator{TypeOf: valueType, TaintEffects: taintEffects, ResourceNames: resourceNames}
+	generator := valuesfile.Generator{TypeOf: options.ValueType, TaintEffects: options.TaintEffects, ResourceNames: options.ResourceNames}
 	schema, err := generator.Schema()
 	if err != nil {
 		return nil, err
@@ -60,7 +63,7 @@ func ownedCRDTemplate() ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	text, err := documents(all)
+	text, err := kube.Documents(all)
 	return append([]byte("{{/* "+notice+" */}}\n"), text...), err
 }
 
@@ -76,16 +79,16 @@ func addTables(files map[string][]byte) error {
 	}
 
 	for name, value := range map[string]any{
-		"agent-rules":         AgentRules(),
-		"envoy-rules":         envoyRules(),
-		"controller-rules":    ControllerRules(false),
-		"gateway-rules":       gatewayRules(),
+		"agent-rules":         rbac.Agent(),
+		"envoy-rules":         rbac.Envoy(),
+		"controller-rules":    rbac.Controller(false),
+		"gateway-rules":       rbac.Gateway(),
 		"closure-rules":       closureRules(),
 		"sweep-rules":         sweeperRules(),
 		"crd-names":           crdNames,
-		"gateway-crd-names":   gatewayCRDNames(),
+		"gateway-crd-names":   rbac.GatewayCRDNames(),
 		"agent-affinity":      supportedNodeAffinity(),
-		"startup-tolerations": storeTolerations,
+		"startup-tolerations": chart.StoreTolerations,
 	} {
 		text, err := yaml.Marshal(value)
 		if err != nil {

@@ -15,6 +15,8 @@ import (
 
 	"causeway/internal/cilium"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/options"
+	"causeway/k8s/install/progress"
 )
 
 const (
@@ -62,7 +64,7 @@ func (det detector) findCilium(ctx context.Context) (*ciliumAgents, error) {
 
 // adaptToCilium selects the WireGuard ports that agents would fall back to, so
 // that the options show them, and warns about what Cilium does not see.
-func (c *Cluster) adaptToCilium(ctx context.Context, o *Options, f *Findings) error {
+func (c *Cluster) adaptToCilium(ctx context.Context, o *options.Options, f *Findings) error {
 	found, err := c.detector.findCilium(ctx)
 	if found == nil {
 		return err
@@ -77,8 +79,8 @@ func (c *Cluster) adaptToCilium(ctx context.Context, o *Options, f *Findings) er
 }
 
 // checkCilium rejects a Cilium that Causeway cannot run alongside.
-func (pf preflight) checkCilium(ctx context.Context, o Options) error {
-	if o.Mode != ModeChained {
+func (pf preflight) checkCilium(ctx context.Context, o options.Options) error {
+	if o.Mode != options.ModeChained {
 		return pf.checkStandby(ctx, o, nil)
 	}
 	found, err := pf.detector.findCilium(ctx)
@@ -101,7 +103,7 @@ func (pf preflight) checkCilium(ctx context.Context, o Options) error {
 			"%s can give pods the addresses that Causeway reserves in a Node's pod CIDR: pass --route-by-address",
 			found))
 	}
-	if o.encryptsPods() {
+	if o.EncryptsPods() {
 		errs = append(errs, fmt.Errorf("%s %s", found, cilium.EncryptionAdvice))
 	}
 	if slices.Contains(o.Ports.WireGuard, cilium.WireGuardPort) {
@@ -163,7 +165,7 @@ func (a *ciliumAgents) warnings(cluster string) []string {
 
 // withoutCiliumCRDs removes the cilium.io CRDs if the cluster runs Cilium. Its
 // operator owns them, even those that it has not created.
-func (m crdManager) withoutCiliumCRDs(ctx context.Context, all []kube.Entry, report func(Step)) ([]kube.Entry, error) {
+func (m crdManager) withoutCiliumCRDs(ctx context.Context, all []kube.Entry, report func(progress.Step)) ([]kube.Entry, error) {
 	found, err := m.detector.findCilium(ctx)
 	if found == nil {
 		return all, err
@@ -171,7 +173,7 @@ func (m crdManager) withoutCiliumCRDs(ctx context.Context, all []kube.Entry, rep
 	return slices.DeleteFunc(all, func(e kube.Entry) bool {
 		theirs := strings.HasSuffix(e.GetName(), ciliumSuffix)
 		if theirs {
-			report(Step{Object: e.String(), Did: Left, Text: "managed by Cilium"})
+			report(progress.Step{Object: e.String(), Did: progress.Left, Text: "managed by Cilium"})
 		}
 		return theirs
 	}), nil

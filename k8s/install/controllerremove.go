@@ -16,7 +16,10 @@ import (
 	"k8s.io/client-go/util/retry"
 
 	"causeway/k8s/controller/pool"
+	"causeway/k8s/install/internal/chart"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/options"
+	"causeway/k8s/install/progress"
 	"causeway/lb/gateway"
 )
 
@@ -26,7 +29,7 @@ var errCleanup = errors.New("the controller's routes and addresses could not be 
 // removeDisabled removes a feature or the whole controller if the installed options
 // have it and the wanted ones do not. It runs before the new options are stored,
 // so that a repeated command finishes an interrupted one.
-func (c *Cluster) removeDisabled(ctx context.Context, has *Options, wanted Options, s Settings) error {
+func (c *Cluster) removeDisabled(ctx context.Context, has *options.Options, wanted options.Options, s Settings) error {
 	if has == nil {
 		return nil
 	}
@@ -36,7 +39,7 @@ func (c *Cluster) removeDisabled(ctx context.Context, has *Options, wanted Optio
 	}
 	if s.DryRun {
 		for _, e := range gone {
-			s.Report(Step{Object: e.String(), Did: Deleted})
+			s.Report(progress.Step{Object: e.String(), Did: progress.Deleted})
 		}
 		return nil
 	}
@@ -55,7 +58,7 @@ func (c *Cluster) removeDisabled(ctx context.Context, has *Options, wanted Optio
 
 // stopGateway deletes the controller and its generated Services. The next controller replaces its
 // rows in one step, so the access controls of Services never lapse.
-func (c *apiClient) stopGateway(ctx context.Context, namespace string, report func(Step)) error {
+func (c *apiClient) stopGateway(ctx context.Context, namespace string, report func(progress.Step)) error {
 	if err := c.delete(ctx, controllerDeployment(namespace), report); err != nil {
 		return err
 	}
@@ -71,12 +74,12 @@ func anyService(*corev1.Service) bool { return true }
 
 // obsoleteObjects returns the objects that are no longer wanted, in the
 // order of deletion.
-func obsoleteObjects(has, wanted Options) ([]kube.Entry, error) {
-	old, err := objectEntries(has)
+func obsoleteObjects(has, wanted options.Options) ([]kube.Entry, error) {
+	old, err := chart.Entries(has)
 	if err != nil {
 		return nil, err
 	}
-	retained, err := objectEntries(wanted)
+	retained, err := chart.Entries(wanted)
 	slices.Reverse(old)
 	return slices.DeleteFunc(old, func(e kube.Entry) bool {
 		return slices.ContainsFunc(retained, func(k kube.Entry) bool { return k.String() == e.String() })
@@ -85,8 +88,8 @@ func obsoleteObjects(has, wanted Options) ([]kube.Entry, error) {
 
 // cleanUp stops the controller and runs the cleanup Job. It does nothing if the
 // controller's permissions are already gone.
-func (c *Cluster) cleanUp(ctx context.Context, o Options, report func(Step)) error {
-	job, err := cleanupJob(o)
+func (c *Cluster) cleanUp(ctx context.Context, o options.Options, report func(progress.Step)) error {
+	job, err := chart.CleanupJob(o)
 	if err != nil {
 		return err
 	}
@@ -109,11 +112,11 @@ func (c *Cluster) cleanUp(ctx context.Context, o Options, report func(Step)) err
 }
 
 // waitForJob returns errCleanup, with the last known cause, if the Job fails.
-func (rw rolloutWaiter) waitForJob(ctx context.Context, job kube.Entry, report func(Step)) error {
+func (rw rolloutWaiter) waitForJob(ctx context.Context, job kube.Entry, report func(progress.Step)) error {
 	// A Job that runs out of time deletes its pods, and the cause with them.
 	cause := ""
-	err := rw.waitFor(ctx, job, func(s Step) {
-		if s.Did == Waiting {
+	err := rw.waitFor(ctx, job, func(s progress.Step) {
+		if s.Did == progress.Waiting {
 			cause = s.Text
 		}
 		report(s)
@@ -125,33 +128,21 @@ func (rw rolloutWaiter) waitForJob(ctx context.Context, job kube.Entry, report f
 }
 
 func jobProgress(job *unstructured.Unstructured) (text string, done bool, err error) {
-	if _, complete := condition(job, "Complete"); complete {
+	if _, complete := kube.Condition(job, "Complete"); complete {
 		return "completed", true, nil
 	}
-	if message, failed := condition(job, "Failed"); failed {
+	if message, failed := kube.Condition(job, "Failed"); failed {
 		return "", false, fmt.Errorf("%w: %s: %s", errCleanup, kube.Entry{Unstructured: job}, cmp.Or(message, "failed"))
 	}
 	return "not completed", false, nil
 }
 
-// condition reports whether a status condition is true, and its message.
-func condition(object *unstructured.Unstructured, kind string) (message string, holds bool) {
-	conditions, _, _ := unstructured.NestedSlice(object.Object, "status", "conditions")
-	for _, c := range conditions {
-		if fields, _ := c.(map[string]any); fields["type"] == kind {
-			message, _ = fields["message"].(string)
-			return message, fields["status"] == "True"
-		}
-	}
-	return "", false
-}
-
 // uninstallController cleans up after the controller. A broken installation
 // must remain removable, so a failed Job is only a warning.
-func (c *Cluster) uninstallController(ctx context.Context, o Options, report func(Step)) error {
+func (c *Cluster) uninstallController(ctx context.Context, o options.Options, report func(progress.Step)) error {
 	err := c.cleanUp(ctx, o, report)
 	if errors.Is(err, errCleanup) {
-		report(Step{Object: "routes", Did: Left, Text: "warning: " + err.Error()})
+		report(progress.Step{Object: "routes", Did: progress.Left, Text: "warning: " + err.Error()})
 	} else if err != nil {
 		return err
 	}
@@ -161,7 +152,7 @@ func (c *Cluster) uninstallController(ctx context.Context, o Options, report fun
 
 // releaseServices deletes the selected Services that are generated, and takes the pool's addresses
 // from the others. It does not wait for a cloud's load balancers to be deleted.
-func (c *apiClient) releaseServices(ctx context.Context, selects func(*corev1.Service) bool, report func(Step)) error {
+func (c *apiClient) releaseServices(ctx context.Context, selects func(*corev1.Service) bool, report func(progress.Step)) error {
 	return retry.RetryOnConflict(retry.DefaultBackoff, func() error {
 		services, err := kube.List[corev1.Service](ctx, c, metav1.NamespaceAll, metav1.ListOptions{})
 		if err != nil {
@@ -176,7 +167,7 @@ func (c *apiClient) releaseServices(ctx context.Context, selects func(*corev1.Se
 	})
 }
 
-func (c *apiClient) releaseService(ctx context.Context, s *corev1.Service, report func(Step)) error {
+func (c *apiClient) releaseService(ctx context.Context, s *corev1.Service, report func(progress.Step)) error {
 	object := "Service " + s.Namespace + "/" + s.Name
 	var request *rest.Request
 	switch released := pool.WithAddresses(s, nil, time.Now()); {
@@ -194,7 +185,7 @@ func (c *apiClient) releaseService(ctx context.Context, s *corev1.Service, repor
 	if err != nil && !apierrors.IsNotFound(err) {
 		return fmt.Errorf("the API server %s: delete %s: %w", c.Host, object, err)
 	}
-	report(Step{Object: object, Did: Deleted})
+	report(progress.Step{Object: object, Did: progress.Deleted})
 	return nil
 }
 

@@ -10,17 +10,13 @@ import (
 	"causeway/identity"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/podnetwork"
+	"causeway/k8s/install/options"
 )
-
-// encryptsPods reports whether agents encrypt a primary CNI plugin's traffic.
-func (o *Options) encryptsPods() bool {
-	return o.Mode == ModeChained && o.Encryption == identity.EncryptAll
-}
 
 // checkEncryption rejects the primary plugins whose traffic cannot be encrypted
 // safely. checkCilium covers Cilium.
-func (pf preflight) checkEncryption(ctx context.Context, o Options) error {
-	if !o.encryptsPods() {
+func (pf preflight) checkEncryption(ctx context.Context, o options.Options) error {
+	if !o.EncryptsPods() {
 		return nil
 	}
 	daemons, err := kube.List[appsv1.DaemonSet](ctx, pf.api, metav1.NamespaceAll, metav1.ListOptions{})

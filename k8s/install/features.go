@@ -6,7 +6,9 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	utilruntime "k8s.io/apimachinery/pkg/util/runtime"
 
+	"causeway/k8s/install/internal/chart"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/options"
 )
 
 // This file gives the test-bed the objects of single features, for clusters whose agents and
@@ -39,18 +41,18 @@ func GatewayClasses() []byte {
 	utilruntime.Must(err)
 	objects = slices.DeleteFunc(objects, func(e kube.Entry) bool { return e.GetKind() != "IngressClass" })
 
-	text, err := documents(append([]kube.Entry{gatewayClass()}, objects...))
+	text, err := kube.Documents(append([]kube.Entry{chart.GatewayClass()}, objects...))
 	utilruntime.Must(err)
 	return text
 }
 
 func featureObjects(namespace, file string) []runtime.Object {
-	o := Options{Namespace: namespace}
+	o := options.Options{Namespace: namespace}
 	o.Gateway.Enabled = true
 	o.WorkloadIdentity.Enabled = true
 	o.TLSInspection.Enabled = true
 
-	objects, err := renderFiles(o, nil, file)
+	objects, err := chart.Render(o, nil, file)
 	utilruntime.Must(err) // The template is embedded, and the options are fixed.
 	return objects
 }

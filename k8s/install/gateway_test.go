@@ -13,42 +13,24 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
 	"causeway/internal/dev/testenv"
+	"causeway/k8s/install/internal/chart"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/internal/naming"
+	"causeway/k8s/install/internal/sample"
+	"causeway/k8s/install/options"
+	"causeway/k8s/install/progress"
+	"causeway/k8s/install/rbac"
 )
-
-func TestGatewayOptionsAreValidated(t *testing.T) {
-	for _, c := range []struct {
-		gateway Gateway
-		pool    []string
-		want    string
-	}{
-		{gateway: Gateway{Enabled: true, Addresses: "nodes", IngressMode: "dedicated"}, pool: []string{"192.0.2.10-192.0.2.20"}},
-		{pool: []string{"2001:db8::/120"}},
-		{gateway: Gateway{Enabled: true, Addresses: "node"}, want: `--gateway-addresses "node"`},
-		{gateway: Gateway{Enabled: true, IngressMode: "own"}, want: `--ingress-mode "own"`},
-		{gateway: Gateway{IngressMode: "shared"}, want: "require --gateway"},
-		{pool: []string{"192.0.2.20-192.0.2.10"}, want: "--address-pool: "},
-		{pool: []string{"10.1.2.0/24"}, want: "overlaps the cluster's CIDR 10.1.0.0/16"},
-		{pool: []string{"10.95.255.0-10.97.0.0"}, want: "overlaps the cluster's CIDR 10.96.0.0/16"},
-	} {
-		o := testOptions()
-		o.Gateway = c.gateway
-		o.AddressPool = c.pool
-		if err := o.Check(); (err == nil) != (c.want == "") || (err != nil && !strings.Contains(err.Error(), c.want)) {
-			t.Errorf("%+v: %v", c, err)
-		}
-	}
-}
 
 // The previous release's CLI rejects stored options that it does not know.
 func TestUnusedGatewayIsNotStored(t *testing.T) {
-	o := testOptions()
+	o := sample.Minimal()
 	o.AddressPool = []string{}
 	objects, err := Objects(o)
 	if err != nil {
 		t.Fatal(err)
 	}
-	stored := objects[1].(*corev1.ConfigMap).Data[optionsKey]
+	stored := objects[1].(*corev1.ConfigMap).Data[options.StoredKey]
 	if stored == "" || strings.Contains(stored, "gateway") || strings.Contains(stored, "addressPool") {
 		t.Errorf("stored options:\n%s", stored)
 	}
@@ -56,7 +38,7 @@ func TestUnusedGatewayIsNotStored(t *testing.T) {
 
 func TestOnlyTheGatewayListsSecrets(t *testing.T) {
 	getsOnly := func(rule rbacv1.PolicyRule) bool { return slices.Equal(rule.Verbs, []string{"get"}) }
-	for _, rule := range slices.Concat(AgentRules(), slices.DeleteFunc(ControllerRules(false), getsOnly)) {
+	for _, rule := range slices.Concat(rbac.Agent(), slices.DeleteFunc(rbac.Controller(false), getsOnly)) {
 		if slices.Contains(rule.Resources, "secrets") || slices.Contains(rule.Resources, "*") {
 			t.Errorf("%v", rule)
 		}
@@ -64,7 +46,7 @@ func TestOnlyTheGatewayListsSecrets(t *testing.T) {
 }
 
 func TestRulesNameTheEmbeddedCRDs(t *testing.T) {
-	all, err := parseDefinitions(GatewayCRDs())
+	all, err := kube.ParseDocuments(GatewayCRDs())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -72,7 +54,7 @@ func TestRulesNameTheEmbeddedCRDs(t *testing.T) {
 	for _, e := range all {
 		names = append(names, e.GetName())
 	}
-	if want := slices.Sorted(slices.Values(gatewayCRDNames())); !slices.Equal(names, want) {
+	if want := slices.Sorted(slices.Values(rbac.GatewayCRDNames())); !slices.Equal(names, want) {
 		t.Errorf("embedded %q, want %q", names, want)
 	}
 }
@@ -82,7 +64,7 @@ func TestControllerProgress(t *testing.T) {
 		replicas, updated, ready int64
 		done                     bool
 	}{{2, 2, 2, true}, {2, 2, 1, false}, {3, 2, 2, false}, {3, 1, 3, false}} {
-		_, done, err := progress(&unstructured.Unstructured{Object: map[string]any{
+		_, done, err := rolloutProgress(&unstructured.Unstructured{Object: map[string]any{
 			"kind": "Deployment", "spec": map[string]any{"replicas": int64(2)},
 			"status": map[string]any{"replicas": c.replicas, "updatedReplicas": c.updated, "readyReplicas": c.ready},
 		}})
@@ -99,15 +81,15 @@ func TestGatewayCRDOwnership(t *testing.T) {
 		t.Fatal(err)
 	}
 	ctx := t.Context()
-	crds, err := parseDefinitions(GatewayCRDs())
+	crds, err := kube.ParseDocuments(GatewayCRDs())
 	if err != nil {
 		t.Fatal(err)
 	}
 	crd := func(resource string) kube.Entry {
-		return crds[slices.IndexFunc(crds, func(e kube.Entry) bool { return e.GetName() == resource+"."+gatewayGroup })]
+		return crds[slices.IndexFunc(crds, func(e kube.Entry) bool { return e.GetName() == resource+"."+naming.GatewayGroup })]
 	}
 	var steps stepLog
-	report := func(s Step) { steps = append(steps, s) }
+	report := func(s progress.Step) { steps = append(steps, s) }
 	must := func(_ any, err error) {
 		t.Helper()
 		if err != nil {
@@ -143,7 +125,7 @@ func TestGatewayCRDOwnership(t *testing.T) {
 		}
 	}
 
-	o := testOptions()
+	o := sample.Minimal()
 	o.Gateway.Enabled = true
 	must(nil, c.Install(ctx, o, Settings{Report: report, DryRun: true}))
 	want("after a dry run", map[string]string{"gateways": "missing", "udproutes": "v1.5.0"})
@@ -151,9 +133,9 @@ func TestGatewayCRDOwnership(t *testing.T) {
 	want("installed", map[string]string{
 		"gateways": current, "referencegrants": "v1.2.0", "tcproutes": "v1.99.0", "udproutes": current,
 	})
-	must(c.api.Resource(gatewayClass()).Get(ctx, "causeway", metav1.GetOptions{}))
+	must(c.api.Resource(chart.GatewayClass()).Get(ctx, "causeway", metav1.GetOptions{}))
 
-	other := gatewayClass()
+	other := chart.GatewayClass()
 	other.SetName("other")
 	other.Object["spec"] = map[string]any{"controllerName": "example.com/gateway"}
 	must(c.api.Resource(other).Create(ctx, other.Unstructured, metav1.CreateOptions{}))

@@ -13,31 +13,34 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"sigs.k8s.io/yaml"
 
+	"causeway/k8s/install/internal/chart"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/internal/naming"
+	"causeway/k8s/install/options"
+	"causeway/k8s/install/progress"
 )
 
-// Helm adopts an existing object only if it has this label and these annotations.
+// Helm adopts an existing object only if it has naming.LabelManagedBy and these annotations.
 const (
-	labelManagedBy          = "app.kubernetes.io/managed-by"
 	annotationHelmRelease   = "meta.helm.sh/release-name"
 	annotationHelmNamespace = "meta.helm.sh/release-namespace"
 )
 
 // Stored is Installed, but also returns the options of a Helm release, including
 // those that its setup Job has detected.
-func (c *Cluster) Stored(ctx context.Context, namespace string) (*Options, error) {
+func (c *Cluster) Stored(ctx context.Context, namespace string) (*options.Options, error) {
 	o, err := c.Installed(ctx, namespace)
 	if !errors.Is(err, ErrHelmRelease) {
 		return o, err
 	}
-	stored, err := findObject[corev1.ConfigMap](ctx, c.api, namespace, OptionsName)
+	stored, err := kube.Find[corev1.ConfigMap](ctx, c.api.Client, namespace, OptionsName)
 	if err != nil {
 		return nil, err
 	} else if stored == nil {
 		return nil, fmt.Errorf("the Helm release has no ConfigMap %s/%s with its options: "+
 			"run helm upgrade, which stores them", namespace, OptionsName)
 	}
-	if o, err = parseStored(stored, yaml.UnmarshalStrict); err != nil {
+	if o, err = options.ParseStored(stored, yaml.UnmarshalStrict); err != nil {
 		return nil, err
 	}
 	c.api.followGrowth(ctx, stored, o)
@@ -54,18 +57,18 @@ type Handover struct {
 
 // HandOver prepares the CLI's installation in a namespace for "helm install". It
 // changes only metadata, so no pod restarts. It is idempotent.
-func (c *Cluster) HandOver(ctx context.Context, namespace string, h Handover, report func(Step)) error {
+func (c *Cluster) HandOver(ctx context.Context, namespace string, h Handover, report func(progress.Step)) error {
 	o, err := c.Installed(ctx, namespace)
 	if err != nil {
 		return err
 	}
-	all, err := objectEntries(*o)
+	all, err := chart.Entries(*o)
 	if err != nil {
 		return err
 	}
 	// The chart renders neither the namespace and the options, nor the GatewayClass.
 	for _, e := range all[2:] {
-		if e.String() == gatewayClass().String() {
+		if e.String() == chart.GatewayClass().String() {
 			continue
 		}
 		err := c.api.handOver(ctx, e, namespace, h)
@@ -77,7 +80,7 @@ func (c *Cluster) HandOver(ctx context.Context, namespace string, h Handover, re
 		case err != nil:
 			return c.api.Explain(e, err)
 		default:
-			report(Step{Object: e.String(), Did: Configured})
+			report(progress.Step{Object: e.String(), Did: progress.Configured})
 		}
 	}
 	return nil
@@ -102,7 +105,7 @@ func (c *apiClient) handOver(ctx context.Context, e kube.Entry, namespace string
 	}
 	patch, err := json.Marshal(map[string]any{"metadata": map[string]any{
 		"resourceVersion": has.GetResourceVersion(), "managedFields": managers,
-		"labels":      map[string]string{labelManagedBy: "Helm"},
+		"labels":      map[string]string{naming.LabelManagedBy: "Helm"},
 		"annotations": map[string]string{annotationHelmRelease: h.Release, annotationHelmNamespace: namespace},
 	}})
 	if err != nil {

@@ -6,14 +6,19 @@ import (
 
 	"helm.sh/helm/v3/pkg/chartutil"
 	"sigs.k8s.io/yaml"
+
+	"causeway/k8s/install/internal/jsontree"
+	"causeway/k8s/install/internal/naming"
+	"causeway/k8s/install/internal/sample"
+	"causeway/k8s/install/options"
 )
 
-func withPodSettings(o *Options) {
+func withPodSettings(o *options.Options) {
 	o.ClustersetDNS.Enabled = true
 	o.NodeCredentials = true
-	o.Controller.Replicas, o.MTU, o.Agent.UpdateStrategy = 3, 1400, ParseUpdateStrategy("2")
+	o.Controller.Replicas, o.MTU, o.Agent.UpdateStrategy = 3, 1400, options.ParseUpdateStrategy("2")
 	for name, w := range o.Workloads() {
-		w.PodLabels = map[string]string{"team": name, "tier": "1", labelComponent: "other"}
+		w.PodLabels = map[string]string{"team": name, "tier": "1", naming.LabelComponent: "other"}
 		w.PodAnnotations = map[string]string{"example.com/note": `a: "b", {{c}}`, "causeway.io/config": "other"}
 		w.PriorityClassName = name + "-class"
 	}
@@ -26,9 +31,9 @@ func jobValues(objects map[string]any, namespace string) string {
 }
 
 // checkJobOptions checks that the setup Job's options describe the same objects as o.
-func checkJobOptions(t *testing.T, name string, o Options, objects map[string]any) {
+func checkJobOptions(t *testing.T, name string, o options.Options, objects map[string]any) {
 	t.Helper()
-	r, err := parseRelease("causeway", o.Namespace, jobValues(objects, o.Namespace))
+	r, err := options.ParseRelease("causeway", o.Namespace, jobValues(objects, o.Namespace))
 	if err != nil {
 		t.Fatalf("%s: %v", name, err)
 	}
@@ -38,8 +43,8 @@ func checkJobOptions(t *testing.T, name string, o Options, objects map[string]an
 	}
 	want, _ := Objects(o)
 	got, _ := Objects(r.Options)
-	if jsonText(got[2:]) != jsonText(want[2:]) {
-		t.Errorf("%s: the setup Job has the options\n%s, want\n%s", name, jsonText(r.Options), jsonText(o))
+	if jsontree.Text(got[2:]) != jsontree.Text(want[2:]) {
+		t.Errorf("%s: the setup Job has the options\n%s, want\n%s", name, jsontree.Text(r.Options), jsontree.Text(o))
 	}
 }
 
@@ -59,20 +64,20 @@ func TestSetupJobAcceptsWhatHelmPasses(t *testing.T) {
 		"{mode: chained, encryption: '', masquerade: {enabled: false}}":                    "",
 		"{image: '', enabled: true, global: {password: hunter2}}":                          `"image":"causeway/clustermesh:dev"`,
 	} {
-		objects, err := renderWith(t, testOptions(), values)
+		objects, err := renderWith(t, sample.Minimal(), values)
 		if err != nil {
 			t.Errorf("%s: %v", values, err)
 			continue
 		}
-		r, err := parseRelease("cw", DefaultNamespace, jobValues(objects, DefaultNamespace))
+		r, err := options.ParseRelease("cw", DefaultNamespace, jobValues(objects, DefaultNamespace))
 		r.SetDefaults()
 		if err == nil {
 			err = r.Check()
 		}
-		if got := jsonText(decoded[any](t, storedOf(t, r.Options))); err != nil || !strings.Contains(got, want) {
+		if got := jsontree.Text(decoded[any](t, storedOf(t, r.Options))); err != nil || !strings.Contains(got, want) {
 			t.Errorf("%s: error %v, or no %s in %s", values, err, want, got)
 		}
-		if strings.Contains(jsonText(objects), "hunter2") {
+		if strings.Contains(jsontree.Text(objects), "hunter2") {
 			t.Error("a parent chart's global values are in an object")
 		}
 	}
@@ -83,14 +88,14 @@ func TestChartFindsThePluginDirectoryOfGKE(t *testing.T) {
 		chartutil.DefaultCapabilities.KubeVersion = v
 	}(chartutil.DefaultCapabilities.KubeVersion)
 	chartutil.DefaultCapabilities.KubeVersion.Version = "v1.31.5-gke.1169000"
-	for values, want := range map[string]string{"": gkeBinDir, "cni: {binDir: /opt/cni/bin}": DefaultCNIBinDir} {
-		objects, err := renderWith(t, testOptions(), values)
+	for values, want := range map[string]string{"": gkeBinDir, "cni: {binDir: /opt/cni/bin}": options.DefaultCNIBinDir} {
+		objects, err := renderWith(t, sample.Minimal(), values)
 		if err != nil {
 			t.Fatal(err)
 		}
 		var job struct{ CNI struct{ BinDir string } }
 		err = yaml.Unmarshal([]byte(jobValues(objects, DefaultNamespace)), &job)
-		if agents := jsonText(objects["DaemonSet "+DefaultNamespace+"/"+AgentName]); err != nil ||
+		if agents := jsontree.Text(objects["DaemonSet "+DefaultNamespace+"/"+AgentName]); err != nil ||
 			job.CNI.BinDir != want || !strings.Contains(agents, `"path":"`+want) {
 			t.Errorf("%q: the Job has %q (%v), and agents %s", values, job.CNI.BinDir, err, agents)
 		}

@@ -16,8 +16,11 @@ import (
 	"causeway/internal/installopt"
 	"causeway/internal/version"
 	"causeway/internal/wait"
+	"causeway/k8s/install/internal/chart"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/podstatus"
+	"causeway/k8s/install/options"
+	"causeway/k8s/install/progress"
 )
 
 // pullPatience covers the kubelet's retries after 10 s and 30 s, so that a registry's
@@ -48,16 +51,16 @@ type ImageCheck struct {
 // the previous version lacks. A bad image would otherwise stop an agent and an etcd member.
 // If the pod gets no chance to run in time, it only warns, because the upgrade may be the repair.
 func (c *Cluster) CheckUpgradeImage(
-	ctx context.Context, has, o Options, timeout time.Duration, report func(Step),
+	ctx context.Context, has, o options.Options, timeout time.Duration, report func(progress.Step),
 ) (ImageCheck, error) {
-	before := has.flagsNewerThan(version.Previous)
-	after := o.flagsNewerThan(version.Previous)
+	before := flagsNewerThan(&has, version.Previous)
+	after := flagsNewerThan(&o, version.Previous)
 	adds := slices.ContainsFunc(after, func(flag string) bool { return !slices.Contains(before, flag) })
 	if has.Image == o.Image && !adds {
 		return ImageCheck{}, nil
 	}
 
-	report(Step{Object: "image " + o.Image, Did: Waiting, Text: "running it in a test pod"})
+	report(progress.Step{Object: "image " + o.Image, Did: progress.Waiting, Text: "running it in a test pod"})
 	bounded, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	found, err := c.api.imageVersion(bounded, o)
@@ -79,7 +82,7 @@ func (c *Cluster) CheckUpgradeImage(
 			o.Image, found, version.Previous)
 	}
 	release, _, _ := strings.Cut(found, "-") // A development build has its release's options.
-	if lacks := o.flagsNewerThan(release); len(lacks) > 0 {
+	if lacks := flagsNewerThan(&o, release); len(lacks) > 0 {
 		return ImageCheck{}, fmt.Errorf("the image %s is version %s, which lacks %s: pass a newer one with --image",
 			o.Image, found, strings.Join(lacks, ", "))
 	}
@@ -87,7 +90,7 @@ func (c *Cluster) CheckUpgradeImage(
 }
 
 // flagsNewerThan returns the flags of the options in use that a version lacks.
-func (o *Options) flagsNewerThan(target string) (flags []string) {
+func flagsNewerThan(o *options.Options, target string) (flags []string) {
 	for _, option := range installopt.All {
 		if version.After(option.Since, target) && option.IsSet(o) {
 			flags = append(flags, "--"+option.Flag)
@@ -98,7 +101,7 @@ func (o *Options) flagsNewerThan(target string) (flags []string) {
 
 // CheckRollbackImage runs the options' image in a pod, and returns its version. It
 // rejects all but the previous one: the tag may have been deleted or moved since the upgrade.
-func (c *Cluster) CheckRollbackImage(ctx context.Context, o Options) (string, error) {
+func (c *Cluster) CheckRollbackImage(ctx context.Context, o options.Options) (string, error) {
 	found, err := c.api.imageVersion(ctx, o)
 	if err != nil && !errors.Is(err, errNoVersion) {
 		return "", fmt.Errorf("%w; --check=false proceeds anyway", err)
@@ -115,8 +118,8 @@ func (c *Cluster) CheckRollbackImage(ctx context.Context, o Options) (string, er
 }
 
 // imageVersion has a pod print the version of the options' image.
-func (c *apiClient) imageVersion(ctx context.Context, o Options) (string, error) {
-	pod, err := imageCheckPod(o)
+func (c *apiClient) imageVersion(ctx context.Context, o options.Options) (string, error) {
+	pod, err := chart.ImageCheckPod(o)
 	if err != nil {
 		return "", err
 	}

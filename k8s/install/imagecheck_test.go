@@ -9,6 +9,8 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"causeway/internal/version"
+	"causeway/k8s/install/options"
+	"causeway/k8s/install/progress"
 )
 
 // Only a broken image rejects an upgrade. Other failures are warnings.
@@ -40,12 +42,12 @@ func TestOnlyTheImagesOwnFailureCounts(t *testing.T) {
 
 func TestUpgradeContinuesIfNoPodCanCheckItsImage(t *testing.T) {
 	cluster := clusterOf(t, map[string]string{"pods": forbidden})
-	has := Options{ClusterName: "east", Namespace: DefaultNamespace, Image: "causeway:old"}
+	has := options.Options{ClusterName: "east", Namespace: DefaultNamespace, Image: "causeway:old"}
 	has.SetDefaults()
 	wanted := has
 	wanted.Image = "causeway:new"
 
-	check, err := cluster.CheckUpgradeImage(t.Context(), has, wanted, pullPatience, func(Step) {})
+	check, err := cluster.CheckUpgradeImage(t.Context(), has, wanted, pullPatience, func(progress.Step) {})
 	if err != nil || !strings.Contains(check.Warning, "causeway:new is not verified") {
 		t.Errorf("got %+v, %v, want only a warning", check, err)
 	}
@@ -60,7 +62,7 @@ func clusterPrinting(t *testing.T, output string) *Cluster {
 func versionLine(v string) string { return "clustermesh " + v + " go1.26.1 linux/amd64" }
 
 func TestUpgradeReadsTheImagesVersion(t *testing.T) {
-	has := Options{ClusterName: "east", Namespace: DefaultNamespace, Image: "causeway:old"}
+	has := options.Options{ClusterName: "east", Namespace: DefaultNamespace, Image: "causeway:old"}
 	has.SetDefaults()
 	wanted := has
 	wanted.Image = "causeway:new"
@@ -78,7 +80,7 @@ func TestUpgradeReadsTheImagesVersion(t *testing.T) {
 		{"nginx version: " + version.Previous, "", unnamed},
 		{"", "", unnamed},
 	} {
-		check, err := clusterPrinting(t, c.output).CheckUpgradeImage(t.Context(), has, wanted, pullPatience, func(Step) {})
+		check, err := clusterPrinting(t, c.output).CheckUpgradeImage(t.Context(), has, wanted, pullPatience, func(progress.Step) {})
 		if check != (ImageCheck{Version: c.version}) || (err == nil) != (c.rejection == "") {
 			t.Errorf("%q: got %+v and %v, want the version %q", c.output, check, err, c.version)
 		} else if err != nil && !strings.Contains(err.Error(), c.rejection) {
@@ -89,13 +91,13 @@ func TestUpgradeReadsTheImagesVersion(t *testing.T) {
 
 func TestNewOptionNeedsANewImage(t *testing.T) {
 	markNew(t, "max-connections")
-	has := Options{ClusterName: "east", Namespace: DefaultNamespace, Image: "causeway:installed"}
+	has := options.Options{ClusterName: "east", Namespace: DefaultNamespace, Image: "causeway:installed"}
 	has.SetDefaults()
 	wanted := has
 	wanted.Limits.Connections = 500_000
 
 	for v, rejected := range map[string]bool{version.Previous: true, version.Development: false, version.Number: false} {
-		_, err := clusterPrinting(t, versionLine(v)).CheckUpgradeImage(t.Context(), has, wanted, pullPatience, func(Step) {})
+		_, err := clusterPrinting(t, versionLine(v)).CheckUpgradeImage(t.Context(), has, wanted, pullPatience, func(progress.Step) {})
 		if (err != nil) != rejected || (rejected && !strings.Contains(err.Error(), "lacks --max-connections")) {
 			t.Errorf("%s: got %v", v, err)
 		}
@@ -103,7 +105,7 @@ func TestNewOptionNeedsANewImage(t *testing.T) {
 }
 
 func TestRollbackAcceptsOnlyThePreviousImage(t *testing.T) {
-	o := Options{ClusterName: "east", Namespace: DefaultNamespace}
+	o := options.Options{ClusterName: "east", Namespace: DefaultNamespace}
 	o.SetDefaults()
 	for v, accepted := range map[string]bool{
 		version.Previous: true, version.Previous + "-dev": true, version.Number: false, "0.0.9": false, "(devel)": false,

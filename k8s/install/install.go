@@ -13,7 +13,10 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"sigs.k8s.io/yaml"
 
+	"causeway/k8s/install/internal/chart"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/options"
+	"causeway/k8s/install/progress"
 )
 
 // ErrNotInstalled means that the namespace has no installation.
@@ -31,7 +34,7 @@ type Settings struct {
 	// ImageVersion is the image's version. Without it, a new image counts as this version.
 	ImageVersion string
 	// Report is called with the outcome for each object.
-	Report func(Step)
+	Report func(progress.Step)
 }
 
 // NewStoreToken returns a token for a new installation.
@@ -39,11 +42,11 @@ func NewStoreToken() string { return strings.ToLower(rand.Text()) }
 
 // Installed returns the options of the installation in a namespace, or
 // ErrNotInstalled if there is none.
-func (c *Cluster) Installed(ctx context.Context, namespace string) (*Options, error) {
+func (c *Cluster) Installed(ctx context.Context, namespace string) (*options.Options, error) {
 	return c.api.installed(ctx, namespace)
 }
 
-func (c *apiClient) installed(ctx context.Context, namespace string) (*Options, error) {
+func (c *apiClient) installed(ctx context.Context, namespace string) (*options.Options, error) {
 	configMap, err := kube.Get[corev1.ConfigMap](ctx, c, namespace, OptionsName)
 	switch {
 	case apierrors.IsNotFound(err):
@@ -54,7 +57,7 @@ func (c *apiClient) installed(ctx context.Context, namespace string) (*Options, 
 	case err != nil:
 		return nil, fmt.Errorf("the API server %s: %w", c.Host, err)
 	}
-	o, err := parseStored(configMap, yaml.UnmarshalStrict)
+	o, err := options.ParseStored(configMap, yaml.UnmarshalStrict)
 	if err != nil {
 		return nil, fmt.Errorf("ConfigMap %s/%s has no options that this version can read: %w",
 			namespace, OptionsName, err)
@@ -65,7 +68,7 @@ func (c *apiClient) installed(ctx context.Context, namespace string) (*Options, 
 		return o, nil
 	}
 	// After helm uninstall, the CLI can reinstall or purge what remains.
-	if agents, err := findObject[appsv1.DaemonSet](ctx, c, namespace, AgentName); err != nil {
+	if agents, err := kube.Find[appsv1.DaemonSet](ctx, c.Client, namespace, AgentName); err != nil {
 		return nil, err
 	} else if agents != nil && agents.DeletionTimestamp == nil {
 		return nil, c.managedByHelm(namespace, o.Release)
@@ -92,7 +95,7 @@ func (c *apiClient) helmRelease(ctx context.Context, namespace string) string {
 
 // Install creates or updates objects to match the options. It is idempotent. It
 // does not wait for pods; see Wait.
-func (c *Cluster) Install(ctx context.Context, o Options, s Settings) error {
+func (c *Cluster) Install(ctx context.Context, o options.Options, s Settings) error {
 	has, err := c.Installed(ctx, o.Namespace)
 	if err != nil && !errors.Is(err, ErrNotInstalled) {
 		return err
@@ -103,7 +106,7 @@ func (c *Cluster) Install(ctx context.Context, o Options, s Settings) error {
 	if err := c.api.checkAuthority(ctx, o.Namespace); err != nil {
 		return err
 	}
-	objects, err := allObjects(o)
+	objects, err := chart.Objects(o)
 	if err != nil {
 		return err
 	}
@@ -147,7 +150,7 @@ func (c *Cluster) Install(ctx context.Context, o Options, s Settings) error {
 		}
 		return c.ensureAuthority(ctx, o, true, s.Report)
 	}
-	if err := c.api.apply(ctx, all, s.ForceConflicts, true, func(Step) {}); err != nil {
+	if err := c.api.apply(ctx, all, s.ForceConflicts, true, func(progress.Step) {}); err != nil {
 		return err
 	}
 	if err := keepAgentWrites(ctx, c.api, has, o, s.Report); err != nil {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"net/netip"
 	"slices"
 	"strings"
 	"testing"
@@ -20,22 +19,17 @@ import (
 	"k8s.io/client-go/rest"
 
 	"causeway/internal/dev/testenv"
+	"causeway/k8s/install/internal/jsontree"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/naming"
-	"causeway/k8s/settings"
+	"causeway/k8s/install/internal/sample"
+	"causeway/k8s/install/options"
+	"causeway/k8s/install/progress"
+	"causeway/k8s/install/rbac"
 )
 
-func testOptions() Options {
-	o := Options{
-		ClusterName: "east", PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.1.0.0/16")}, ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("10.96.0.0/16")},
-		APIServer: ParseAPIServer("192.0.2.1:6443"), Etcd: Etcd{Token: "0123456789abcdef"},
-	}
-	o.SetDefaults()
-	return o
-}
-
 // stepLog records the reported steps.
-type stepLog []Step
+type stepLog []progress.Step
 
 func (d stepLog) all(t *testing.T, want string) {
 	t.Helper()
@@ -69,10 +63,10 @@ func TestOnARealAPIServer(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	o := testOptions()
-	install := func(o Options, s Settings) (steps stepLog, err error) {
+	o := sample.Minimal()
+	install := func(o options.Options, s Settings) (steps stepLog, err error) {
 		t.Helper()
-		s.Report = func(s Step) { steps = append(steps, s) }
+		s.Report = func(s progress.Step) { steps = append(steps, s) }
 		err = c.Install(ctx, o, s)
 		return steps, err
 	}
@@ -114,7 +108,7 @@ func TestOnARealAPIServer(t *testing.T) {
 		}
 	})
 	t.Run("ranges are detected", func(t *testing.T) {
-		got := Options{Mode: ModeChained}
+		got := options.Options{Mode: options.ModeChained}
 		if err := c.Detect(ctx, &got); err != nil || len(got.ServiceCIDRs) != 1 ||
 			got.ServiceCIDRs[0] != o.ServiceCIDRs[0] || len(got.PodCIDRs) != 0 {
 			t.Errorf("got %v, %v", got, err)
@@ -128,12 +122,12 @@ func TestOnARealAPIServer(t *testing.T) {
 		if _, err := c.CoreV1().ConfigMaps("kube-system").Create(ctx, kubeadm, metav1.CreateOptions{}); err != nil {
 			t.Fatal(err)
 		}
-		got = Options{Mode: ModeChained}
+		got = options.Options{Mode: options.ModeChained}
 		if err := c.Detect(ctx, &got); err != nil || len(got.PodCIDRs) != 2 ||
 			got.ServiceCIDRs[0] != o.ServiceCIDRs[0] {
 			t.Errorf("got %v, %v", got, err)
 		}
-		if err := c.Detect(ctx, &Options{Mode: ModeCNI}); err == nil || !strings.Contains(err.Error(), "--api-server") {
+		if err := c.Detect(ctx, &options.Options{Mode: options.ModeCNI}); err == nil || !strings.Contains(err.Error(), "--api-server") {
 			t.Errorf("an API server on the loopback: %v", err)
 		}
 	})
@@ -154,8 +148,8 @@ func TestOnARealAPIServer(t *testing.T) {
 			t.Fatal(err)
 		}
 		chained := o
-		chained.Mode = ModeChained
-		chained.APIServer = APIServer{}
+		chained.Mode = options.ModeChained
+		chained.APIServer = options.APIServer{}
 		check := func(address, want string) {
 			t.Helper()
 			pod.Status.Phase = corev1.PodRunning
@@ -179,13 +173,13 @@ func TestOnARealAPIServer(t *testing.T) {
 	})
 	t.Run("a cluster that has a network is not taken over", func(t *testing.T) { testTakeover(t, c, o) })
 	t.Run("a dry run changes nothing", func(t *testing.T) {
-		must(install(o, Settings{DryRun: true})).all(t, Created)
+		must(install(o, Settings{DryRun: true})).all(t, progress.Created)
 		if _, err := c.Installed(ctx, o.Namespace); !errors.Is(err, ErrNotInstalled) {
 			t.Errorf("after a dry run: %v", err)
 		}
 	})
 	t.Run("once, and again", func(t *testing.T) {
-		must(install(o, Settings{})).all(t, Created)
+		must(install(o, Settings{})).all(t, progress.Created)
 		testenv.Within(t, 2*time.Minute, "each member's claim has the volume on its node", func() bool {
 			claims, err := c.CoreV1().PersistentVolumeClaims(o.Namespace).List(ctx, metav1.ListOptions{})
 			return err == nil && len(claims.Items) == 3 &&
@@ -193,22 +187,22 @@ func TestOnARealAPIServer(t *testing.T) {
 					return claim.Status.Phase != corev1.ClaimBound || "data-"+claim.Spec.VolumeName != claim.Name
 				})
 		})
-		must(install(o, Settings{})).all(t, Unchanged)
-		must(install(o, Settings{DryRun: true})).all(t, Unchanged)
-		if got, err := c.Installed(ctx, o.Namespace); err != nil || jsonText(got) != jsonText(&o) {
+		must(install(o, Settings{})).all(t, progress.Unchanged)
+		must(install(o, Settings{DryRun: true})).all(t, progress.Unchanged)
+		if got, err := c.Installed(ctx, o.Namespace); err != nil || jsontree.Text(got) != jsontree.Text(&o) {
 			t.Errorf("options are %+v, %v", got, err)
 		}
 	})
 	t.Run("the controllers make pods of it", func(t *testing.T) {
 		testenv.Within(t, 2*time.Minute, "the store's three pods", func() bool {
 			pods, err := c.CoreV1().Pods(o.Namespace).List(ctx, metav1.ListOptions{
-				LabelSelector: labelComponent + "=" + storeComponent,
+				LabelSelector: naming.LabelComponent + "=" + naming.StoreComponent,
 			})
 			return err == nil && len(pods.Items) == 3
 		})
 		testenv.Within(t, 2*time.Minute, "an agent a node", func() bool {
 			pods, err := c.CoreV1().Pods(o.Namespace).List(ctx, metav1.ListOptions{
-				LabelSelector: labelComponent + "=" + agentComponent,
+				LabelSelector: naming.LabelComponent + "=" + naming.AgentComponent,
 			})
 			return err == nil && len(pods.Items) == 3
 		})
@@ -228,8 +222,8 @@ func TestOnARealAPIServer(t *testing.T) {
 		o.Image = "causeway/clustermesh:next"
 		steps := must(install(o, Settings{}))
 		for what, want := range map[string]string{
-			"DaemonSet causeway-system/causeway-agent": Configured, "StatefulSet causeway-system/causeway-etcd": Configured,
-			"ConfigMap causeway-system/causeway-agent": Unchanged, "ClusterRole causeway-agent": Unchanged,
+			"DaemonSet causeway-system/causeway-agent": progress.Configured, "StatefulSet causeway-system/causeway-etcd": progress.Configured,
+			"ConfigMap causeway-system/causeway-agent": progress.Unchanged, "ClusterRole causeway-agent": progress.Unchanged,
 		} {
 			if got := steps.of(what); got != want {
 				t.Errorf("%s: %s, want %s", what, got, want)
@@ -240,7 +234,7 @@ func TestOnARealAPIServer(t *testing.T) {
 		}
 		// Agents read their configuration when they start.
 		o.Encryption = "off"
-		if got := must(install(o, Settings{})).of("DaemonSet causeway-system/causeway-agent"); got != Configured {
+		if got := must(install(o, Settings{})).of("DaemonSet causeway-system/causeway-agent"); got != progress.Configured {
 			t.Errorf("the configuration has changed, and agents' pods are %s", got)
 		}
 		other := o
@@ -278,27 +272,27 @@ func TestOnARealAPIServer(t *testing.T) {
 			!strings.Contains(err.Error(), "--force-conflicts") || len(steps) != 0 {
 			t.Errorf("conflict: %v after %v", err, steps)
 		}
-		if got := must(install(o, Settings{ForceConflicts: true})).of("ClusterRole causeway-agent"); got != Configured {
+		if got := must(install(o, Settings{ForceConflicts: true})).of("ClusterRole causeway-agent"); got != progress.Configured {
 			t.Errorf("forced: %s", got)
 		}
 	})
 	t.Run("uninstalled, and installed again as the same cluster", func(t *testing.T) {
 		var steps stepLog
-		report := func(s Step) { steps = append(steps, s) }
+		report := func(s progress.Step) { steps = append(steps, s) }
 		if err := c.Uninstall(ctx, o.Namespace, false, report); err != nil {
 			t.Fatal(err)
 		}
 		for what, want := range map[string]string{
-			"DaemonSet causeway-system/causeway-agent": Deleted, "ClusterRole causeway-agent": Deleted, "Service causeway-system/causeway-etcd": Deleted,
-			"CustomResourceDefinition serviceexports.multicluster.x-k8s.io": Left, "Secret causeway-system/causeway-authority": Left, "PersistentVolumeClaim causeway-system/data-causeway-etcd-0": Left, "PersistentVolume causeway-etcd-0": Left, "Namespace causeway-system": Left,
+			"DaemonSet causeway-system/causeway-agent": progress.Deleted, "ClusterRole causeway-agent": progress.Deleted, "Service causeway-system/causeway-etcd": progress.Deleted,
+			"CustomResourceDefinition serviceexports.multicluster.x-k8s.io": progress.Left, "Secret causeway-system/causeway-authority": progress.Left, "PersistentVolumeClaim causeway-system/data-causeway-etcd-0": progress.Left, "PersistentVolume causeway-etcd-0": progress.Left, "Namespace causeway-system": progress.Left,
 		} {
 			if got := steps.of(what); got != want {
 				t.Errorf("%s: %s, want %s", what, got, want)
 			}
 		}
 		again := must(install(o, Settings{}))
-		if again.of("Secret causeway-system/causeway-authority") != Unchanged ||
-			again.of("DaemonSet causeway-system/causeway-agent") != Created {
+		if again.of("Secret causeway-system/causeway-authority") != progress.Unchanged ||
+			again.of("DaemonSet causeway-system/causeway-agent") != progress.Created {
 			t.Errorf("again: %v", again)
 		}
 	})
@@ -312,11 +306,11 @@ func TestOnARealAPIServer(t *testing.T) {
 			metav1.PatchOptions{FieldManager: "somebody"}); err != nil {
 			t.Fatal(err)
 		}
-		if steps := must(install(o, Settings{})); steps.of("CustomResourceDefinition "+exports) != Unchanged ||
-			steps.of("CustomResourceDefinition "+imports) != Unchanged {
+		if steps := must(install(o, Settings{})); steps.of("CustomResourceDefinition "+exports) != progress.Unchanged ||
+			steps.of("CustomResourceDefinition "+imports) != progress.Unchanged {
 			t.Errorf("installed again: %v", steps)
 		}
-		if err := c.Uninstall(ctx, o.Namespace, true, func(Step) {}); err != nil {
+		if err := c.Uninstall(ctx, o.Namespace, true, func(progress.Step) {}); err != nil {
 			t.Fatal(err)
 		}
 		if _, err := definitions.Get(ctx, exports, metav1.GetOptions{}); !apierrors.IsNotFound(err) {
@@ -333,7 +327,7 @@ func TestOnARealAPIServer(t *testing.T) {
 			t.Errorf("the namespace: %v", err)
 		}
 		testNotTakenFromItself(t, c, o)
-		ours := metav1.ListOptions{LabelSelector: labelPartOf + "=causeway"}
+		ours := metav1.ListOptions{LabelSelector: naming.LabelPartOf + "=causeway"}
 		roles, err := c.RbacV1().ClusterRoles().List(ctx, ours)
 		if err != nil || len(roles.Items) != 0 {
 			t.Errorf("roles: %v, %v", roles, err)
@@ -342,7 +336,7 @@ func TestOnARealAPIServer(t *testing.T) {
 		if err != nil || len(bindings.Items) != 0 {
 			t.Errorf("bindings: %v, %v", bindings, err)
 		}
-		if err := c.Uninstall(ctx, o.Namespace, true, func(Step) {}); !errors.Is(err, ErrNotInstalled) {
+		if err := c.Uninstall(ctx, o.Namespace, true, func(progress.Step) {}); !errors.Is(err, ErrNotInstalled) {
 			t.Errorf("again: %v", err)
 		}
 	})
@@ -372,73 +366,6 @@ func prepareCluster(t *testing.T, c *testClient) {
 	}
 }
 
-func TestOptionsSayWhatIsWrong(t *testing.T) {
-	for want, change := range map[string]func(*Options){
-		"--pod-cidr":                  func(o *Options) { o.PodCIDRs = nil },
-		"--service-cidr":              func(o *Options) { o.ServiceCIDRs = nil },
-		"--cluster-name":              func(o *Options) { o.ClusterName = "East 1" },
-		"--namespace":                 func(o *Options) { o.Namespace = "a b" },
-		"--image":                     func(o *Options) { o.Image = "a b" },
-		"--mode":                      func(o *Options) { o.Mode = "other" },
-		"--encryption":                func(o *Options) { o.Encryption = "some" },
-		"write 192.0.2.0/24":          func(o *Options) { o.Masquerade.Exclude = []netip.Prefix{netip.MustParsePrefix("192.0.2.1/24")} },
-		"not one of auto, on and off": func(o *Options) { o.BigTCP = "yes" },
-		"--routing: ":                 func(o *Options) { o.Routing = "native" },
-		"or --routing tunnel":         func(o *Options) { o.Routing = "hybrid" },
-		"hybrid is not supported": func(o *Options) {
-			o.Mode = ModeChained
-			o.Encryption = "off"
-			o.Routing = "hybrid"
-		},
-		"--lb-algorithm: want random or maglev": func(o *Options) { o.LoadBalancer.Algorithm = "round-robin" },
-		"DenyServiceExternalIPs": func(o *Options) {
-			o.Mode = ModeChained
-			o.Encryption = "off"
-			o.LoadBalancer.IgnoreExternalIPs = true
-		},
-		"--big-tcp on is not supported": func(o *Options) {
-			o.Mode = ModeChained
-			o.Encryption = "off"
-			o.BigTCP = "on"
-		},
-		"the primary CNI plugin masquerades": func(o *Options) {
-			o.Mode = ModeChained
-			o.Encryption = "off"
-			o.Masquerade.Enabled = new(true)
-		},
-		"--masquerade=false": func(o *Options) {
-			o.Masquerade = settings.Masquerade{
-				Enabled: new(false), Exclude: []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")},
-			}
-		},
-		"--api-server":         func(o *Options) { o.APIServer = ParseAPIServer("https://192.0.2.1:6443") },
-		"--etcd-members 2":     func(o *Options) { o.Etcd.Members = 2 },
-		"--etcd-storage-size":  func(o *Options) { o.Etcd.StorageSize = "much" },
-		"--etcd-storage-class": func(o *Options) { o.Etcd.StorageClass = "Fast One" },
-		"the etcd token":       func(o *Options) { o.Etcd.Token = "$(x)" },
-		"overlap":              func(o *Options) { o.ServiceCIDRs = o.PodCIDRs },
-		"--etcd-nodes a,b":     func(o *Options) { o.Etcd.Nodes = []string{"a", "b"} },
-		"--etcd-nodes a,b,a":   func(o *Options) { o.Etcd.Nodes = []string{"a", "b", "a"} },
-		"mutually exclusive": func(o *Options) {
-			o.Etcd.Nodes = []string{"a", "b", "c"}
-			o.Etcd.StorageClass = "fast"
-		},
-		"--cni-bin-dir":          func(o *Options) { o.CNI.BinDir = "bin" },
-		"--cni-conf-dir":         func(o *Options) { o.CNI.ConfDir = "/etc/../x y" },
-		"--etcd-members 0: want": func(o *Options) { o.Etcd.Members = 0 },
-	} {
-		o := testOptions()
-		change(&o)
-		if err := o.Check(); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("got %v, want %q", err, want)
-		}
-	}
-	o := testOptions()
-	if err := o.Check(); err != nil {
-		t.Error(err)
-	}
-}
-
 func TestAPIServer(t *testing.T) {
 	for host, want := range map[string]string{
 		"https://192.0.2.1:6443": "192.0.2.1:6443", "https://api.east": "api.east:443", "https://[2001:db8::1]:6443": "[2001:db8::1]:6443",
@@ -455,8 +382,8 @@ func TestAPIServer(t *testing.T) {
 // TestRulesAreTheLeast lists the permissions that an agent must never get, so
 // that any extension needs a review here.
 func TestRulesAreTheLeast(t *testing.T) {
-	mirror := objectOf[rbacv1.ClusterRole](t, testOptions(), "ClusterRole", mirrorRoleName)
-	for _, rule := range AgentRules() {
+	mirror := objectOf[rbacv1.ClusterRole](t, sample.Minimal(), "ClusterRole", mirrorRoleName)
+	for _, rule := range rbac.Agent() {
 		for _, generated := range mirror.Rules {
 			if slices.Contains(rule.Resources, generated.Resources[0]) &&
 				slices.ContainsFunc(rule.Verbs, func(verb string) bool { return slices.Contains(generated.Verbs, verb) }) {

@@ -13,6 +13,8 @@ import (
 
 	"causeway/internal/version"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/internal/naming"
+	"causeway/k8s/install/options"
 )
 
 // UnknownVersion marks an image that nothing has verified. No rollback returns to it.
@@ -24,7 +26,7 @@ const annotationInstaller = "causeway.io/installer"
 
 // installerOf returns the value of annotationInstaller for the options' image. A rollback
 // finds its image by it, so it must not advance while the previous version runs.
-func (c *apiClient) installerOf(ctx context.Context, o Options, s Settings) string {
+func (c *apiClient) installerOf(ctx context.Context, o options.Options, s Settings) string {
 	if s.ImageVersion != "" {
 		return s.ImageVersion
 	}
@@ -54,7 +56,7 @@ func markInstaller(objects []runtime.Object, installer string) {
 // or "" if their DaemonSet's history does not reach back that far.
 func (c *Cluster) RollbackImage(ctx context.Context, namespace string) (string, error) {
 	all, err := kube.List[appsv1.ControllerRevision](ctx, c.api, namespace, metav1.ListOptions{
-		LabelSelector: selectorText(agentComponent),
+		LabelSelector: selectorText(naming.AgentComponent),
 	})
 	if err != nil {
 		return "", fmt.Errorf("the API server %s: list ControllerRevisions: %w", c.api.Host, err)

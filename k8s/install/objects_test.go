@@ -25,6 +25,11 @@ import (
 	"causeway/k8s/boot"
 	"causeway/k8s/etcdkeeper"
 	"causeway/k8s/etcdkeeper/plan"
+	"causeway/k8s/install/internal/chart"
+	"causeway/k8s/install/internal/jsontree"
+	"causeway/k8s/install/internal/naming"
+	"causeway/k8s/install/internal/sample"
+	"causeway/k8s/install/options"
 	"causeway/k8s/newnodes"
 	"causeway/k8s/nodeauth"
 	"causeway/k8s/nodecidrs"
@@ -35,16 +40,16 @@ import (
 )
 
 // objectOf returns one of the CLI's objects, by its kind and name.
-func objectOf[T any](t *testing.T, o Options, kind, name string) *T {
+func objectOf[T any](t *testing.T, o options.Options, kind, name string) *T {
 	t.Helper()
-	all, err := objectEntries(o)
+	all, err := chart.Entries(o)
 	if err != nil {
 		t.Fatal(err)
 	}
 
 	for _, e := range all {
 		if e.GetKind() == kind && e.GetName() == name {
-			return new(decoded[T](t, jsonText(e.Object)))
+			return new(decoded[T](t, jsontree.Text(e.Object)))
 		}
 	}
 	t.Fatalf("there is no %s %s", kind, name)
@@ -52,9 +57,9 @@ func objectOf[T any](t *testing.T, o Options, kind, name string) *T {
 }
 
 // podOf returns the pod template of a component.
-func podOf(t *testing.T, o Options, component string) corev1.PodTemplateSpec {
+func podOf(t *testing.T, o options.Options, component string) corev1.PodTemplateSpec {
 	t.Helper()
-	workloads, err := workloadObjects(o)
+	workloads, err := chart.Workloads(o)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -62,8 +67,8 @@ func podOf(t *testing.T, o Options, component string) corev1.PodTemplateSpec {
 	for _, object := range workloads {
 		workload := decoded[struct {
 			Spec struct{ Template corev1.PodTemplateSpec }
-		}](t, jsonText(object))
-		if workload.Spec.Template.Labels[labelComponent] == component {
+		}](t, jsontree.Text(object))
+		if workload.Spec.Template.Labels[naming.LabelComponent] == component {
 			return workload.Spec.Template
 		}
 	}
@@ -71,7 +76,7 @@ func podOf(t *testing.T, o Options, component string) corev1.PodTemplateSpec {
 	return corev1.PodTemplateSpec{}
 }
 
-func configOf(t *testing.T, o Options) string {
+func configOf(t *testing.T, o options.Options) string {
 	t.Helper()
 	config, err := AgentConfig(o)
 	if err != nil {
@@ -81,9 +86,9 @@ func configOf(t *testing.T, o Options) string {
 }
 
 // controllerAccess returns the ClusterRoles of a controller that serves the gateway, and their bindings.
-func controllerAccess(o Options) []runtime.Object {
+func controllerAccess(o options.Options) []runtime.Object {
 	o.Gateway.Enabled = true
-	objects, err := renderFiles(o, nil, "controller/rbac.yaml", "controller/gateway.yaml")
+	objects, err := chart.Render(o, nil, "controller/rbac.yaml", "controller/gateway.yaml")
 	utilruntime.Must(err)
 
 	return slices.DeleteFunc(objects, func(object runtime.Object) bool {
@@ -129,7 +134,7 @@ func TestTemplatesAgreeWithTheConstants(t *testing.T) {
 	for _, constant := range []any{
 		AgentName, StoreName, ControllerName, AuthorityName, OptionsName, DNSName, WorkloadCAName, UIFlowsProxy,
 		ReaderName, OperatorName, quotaName, mirrorRoleName, networkConditionName, ExternalCIDRsEnv, EnvStage,
-		path.Dir(ControllerSocket), DefaultCNIBinDir, DefaultCNIConfDir, gkeBinDir, detectedKey, grantCRD,
+		path.Dir(ControllerSocket), options.DefaultCNIBinDir, options.DefaultCNIConfDir, gkeBinDir, detectedKey, grantCRD,
 		installopt.DefaultImage, installopt.SecretsDir, helmvalues.DetectedEnv, api.DefaultSocket,
 		ports.VXLAN, ports.WireGuard, ports.WireGuard2, ports.PolicyProxy, ports.Hubble, ports.UIAgent, ports.OIDC, ports.GlobalDNS,
 		watch.TransitService, watch.GlobalDNSService, nodeauth.TrustBundleName, nodeauth.FederationName, nodeauth.RevokedNodesName,
@@ -148,8 +153,10 @@ func TestTemplatesAgreeWithTheConstants(t *testing.T) {
 }
 
 func TestAgentsRestartWhenTheirConfigurationChanges(t *testing.T) {
-	hash := func(o Options) string { return podOf(t, o, agentComponent).Annotations["causeway.io/config"] }
-	o := testOptions()
+	hash := func(o options.Options) string {
+		return podOf(t, o, naming.AgentComponent).Annotations["causeway.io/config"]
+	}
+	o := sample.Minimal()
 	before := hash(o)
 
 	o.Image = "example.com/causeway:v2"
@@ -162,11 +169,11 @@ func TestAgentsRestartWhenTheirConfigurationChanges(t *testing.T) {
 	}
 }
 
-func storedOf(t *testing.T, o Options) string {
+func storedOf(t *testing.T, o options.Options) string {
 	t.Helper()
-	object, err := o.optionsObject()
+	object, err := o.ConfigMap()
 	if err != nil {
 		t.Fatal(err)
 	}
-	return object.Data[optionsKey]
+	return object.Data[options.StoredKey]
 }

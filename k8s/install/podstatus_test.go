@@ -9,17 +9,20 @@ import (
 
 	"causeway/internal/dev/testenv"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/internal/naming"
+	"causeway/k8s/install/options"
+	"causeway/k8s/install/progress"
 )
 
 // testNoPods deletes the quota that admits the agents' pods, so that no pod can
 // explain the failure.
-func testNoPods(t *testing.T, c *testClient, o Options) {
+func testNoPods(t *testing.T, c *testClient, o options.Options) {
 	now := metav1.DeleteOptions{GracePeriodSeconds: new(int64)}
 	if err := c.CoreV1().ResourceQuotas(o.Namespace).Delete(t.Context(), "causeway-priorities",
 		metav1.DeleteOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	agents := metav1.ListOptions{LabelSelector: labelComponent + "=" + agentComponent}
+	agents := metav1.ListOptions{LabelSelector: naming.LabelComponent + "=" + naming.AgentComponent}
 	set := kube.Named("apps/v1", "DaemonSet", o.Namespace, AgentName)
 	testenv.Within(t, 2*time.Minute, "the API server's reason", func() bool {
 		// The API server may cache the quota for another half minute, and admit
@@ -27,10 +30,10 @@ func testNoPods(t *testing.T, c *testClient, o Options) {
 		if err := c.CoreV1().Pods(o.Namespace).DeleteCollection(t.Context(), now, agents); err != nil {
 			t.Fatal(err)
 		}
-		text, done, err := c.rollouts.poll(t.Context(), set, agentComponent, new(diagnosis))
+		text, done, err := c.rollouts.poll(t.Context(), set, naming.AgentComponent, new(diagnosis))
 		return err == nil && !done && strings.Contains(text, "insufficient quota")
 	})
-	if err := c.Install(t.Context(), o, Settings{Report: func(Step) {}}); err != nil {
+	if err := c.Install(t.Context(), o, Settings{Report: func(progress.Step) {}}); err != nil {
 		t.Fatal(err)
 	}
 }

@@ -15,8 +15,12 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"causeway/internal/dev/testenv"
+	"causeway/k8s/install/internal/chart"
+	"causeway/k8s/install/internal/jsontree"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/naming"
+	"causeway/k8s/install/internal/sample"
+	"causeway/k8s/install/progress"
 )
 
 func TestChartIsDeterministic(t *testing.T) {
@@ -28,8 +32,8 @@ func TestChartIsDeterministic(t *testing.T) {
 			t.Errorf("%s has %s", name, found)
 		}
 	}
-	o := testOptions()
-	withWorkloads(&o)
+	o := sample.Minimal()
+	sample.WithWorkloads(&o)
 	withExport(&o)
 	withPorts(&o)
 	const more = "{dashboards: {enabled: true}, createNamespace: true}"
@@ -37,11 +41,11 @@ func TestChartIsDeterministic(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if second, _ := renderWith(t, o, more); jsonText(first) != jsonText(second) {
+	if second, _ := renderWith(t, o, more); jsontree.Text(first) != jsontree.Text(second) {
 		t.Error("two renderings differ")
 	}
 	for name, object := range first {
-		text := jsonText(object)
+		text := jsontree.Text(object)
 		// kubectl apply stores the object in an annotation. The API server would replace
 		// a zero port, which is drift.
 		if len(text) > 128<<10 ||
@@ -53,13 +57,13 @@ func TestChartIsDeterministic(t *testing.T) {
 
 func TestSetupJobIsNamedAfterItsSpec(t *testing.T) {
 	job := func(values string) (name, text string) {
-		objects, err := renderWith(t, testOptions(), values)
+		objects, err := renderWith(t, sample.Minimal(), values)
 		if err != nil {
 			t.Fatal(err)
 		}
 		names := slices.Collect(maps.Keys(objects))
 		name = names[slices.IndexFunc(names, func(name string) bool { return strings.HasPrefix(name, "Job ") })]
-		return name, jsonText(objects[name]) + jsonText(objects["Role "+DefaultNamespace+"/"+setupName])
+		return name, jsontree.Text(objects[name]) + jsontree.Text(objects["Role "+DefaultNamespace+"/"+setupName])
 	}
 	usual, text := job("")
 	if other, _ := job("logLevel: debug"); other != usual || !strings.Contains(text, "--authority") {
@@ -80,14 +84,14 @@ func TestChartHasNoPreDeleteHook(t *testing.T) {
 		chartutil.DefaultCapabilities.APIVersions = v
 	}(chartutil.DefaultCapabilities.APIVersions)
 	chartutil.DefaultCapabilities.APIVersions = chartutil.VersionSet{"batch/v1/Job"}
-	o := testOptions()
+	o := sample.Minimal()
 	o.Gateway.Enabled = true
 	objects := render(t, o)
-	if job := jsonText(objects["Job "+o.Namespace+"/causeway-uninstall"]); !strings.Contains(job, `"post-delete"`) {
+	if job := jsontree.Text(objects["Job "+o.Namespace+"/causeway-uninstall"]); !strings.Contains(job, `"post-delete"`) {
 		t.Errorf("the uninstall Job is %s", job)
 	}
 	for name, object := range objects {
-		if strings.Contains(jsonText(object), "pre-delete") {
+		if strings.Contains(jsontree.Text(object), "pre-delete") {
 			t.Errorf("%s is a pre-delete hook", name)
 		}
 	}
@@ -104,8 +108,8 @@ func TestPrepare(t *testing.T) {
 		}
 	}
 	must(nil, err)
-	o := testOptions()
-	must(kube.Create(ctx, c.api, namespaceObject(o.Namespace)))
+	o := sample.Minimal()
+	must(kube.Create(ctx, c.api, chart.NamespaceObject(o.Namespace)))
 	// One CRD is another operator's, and kubectl has applied the rest.
 	const foreign = "serviceimports.multicluster.x-k8s.io"
 	all, err := definitions()
@@ -122,22 +126,22 @@ func TestPrepare(t *testing.T) {
 	var jobs errgroup.Group
 	steps := make([]stepLog, 4)
 	for i := range steps {
-		jobs.Go(func() error { return c.Prepare(ctx, p, func(s Step) { steps[i] = append(steps[i], s) }) })
+		jobs.Go(func() error { return c.Prepare(ctx, p, func(s progress.Step) { steps[i] = append(steps[i], s) }) })
 	}
 	must(nil, jobs.Wait())
 	created := 0
 	for _, d := range steps {
-		if d.of("Secret "+o.Namespace+"/"+AuthorityName) == Created {
+		if d.of("Secret "+o.Namespace+"/"+AuthorityName) == progress.Created {
 			created++
 		}
-		if d.of("CustomResourceDefinition "+foreign) != Left ||
-			d.of("CustomResourceDefinition ciliumnetworkpolicies.cilium.io") == Left {
+		if d.of("CustomResourceDefinition "+foreign) != progress.Left ||
+			d.of("CustomResourceDefinition ciliumnetworkpolicies.cilium.io") == progress.Left {
 			t.Errorf("the steps are %v", d)
 		}
 	}
 	first, err := kube.Get[corev1.Secret](ctx, c.api, o.Namespace, AuthorityName)
 	must(nil, err)
-	must(nil, c.Prepare(ctx, p, func(Step) {}))
+	must(nil, c.Prepare(ctx, p, func(progress.Step) {}))
 	if again, err := kube.Get[corev1.Secret](ctx, c.api, o.Namespace, AuthorityName); err != nil || created != 1 ||
 		!bytes.Equal(again.Data[naming.AuthorityKey], first.Data[naming.AuthorityKey]) {
 		t.Errorf("%d Jobs created the CA, or a later one replaced it; error: %v", created, err)
@@ -146,7 +150,7 @@ func TestPrepare(t *testing.T) {
 	must(nil, err)
 	must(c.api.Resource(secret).Patch(ctx, AuthorityName, types.MergePatchType, []byte(`{"data":{"ca.key":null}}`),
 		metav1.PatchOptions{}))
-	if err := c.Prepare(ctx, p, func(Step) {}); err == nil || !strings.Contains(err.Error(), "not a valid CA") {
+	if err := c.Prepare(ctx, p, func(progress.Step) {}); err == nil || !strings.Contains(err.Error(), "not a valid CA") {
 		t.Errorf("with a damaged Secret: %v", err)
 	}
 }

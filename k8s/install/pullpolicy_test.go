@@ -6,7 +6,10 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"causeway/k8s/install/internal/chart"
+	"causeway/k8s/install/internal/jsontree"
 	"causeway/k8s/install/internal/podstatus"
+	"causeway/k8s/install/internal/sample"
 )
 
 func TestNodesNeverPullTheDefaultImage(t *testing.T) {
@@ -17,23 +20,23 @@ func TestNodesNeverPullTheDefaultImage(t *testing.T) {
 		"docker.io/causeway/clustermesh:v1":            false,
 		"registry.example.com/causeway/clustermesh:v1": false,
 	} {
-		o := testOptions()
+		o := sample.Minimal()
 		o.Image = image
 		o.Gateway.Enabled = true
 		objects, err := Objects(o)
 		if err != nil {
 			t.Fatal(err)
 		}
-		chart, err := renderWith(t, o, "clustersetDNS: {enabled: true}")
+		rendered, err := renderWith(t, o, "clustersetDNS: {enabled: true}")
 		if err != nil {
 			t.Fatal(err)
 		}
-		undo, err := undoDaemonSet(o, undoPlan{Purge: true})
+		undo, err := chart.UndoDaemonSet(o, chart.UndoPlan{Purge: true})
 		if err != nil {
 			t.Fatal(err)
 		}
-		for name, all := range map[string]any{"CLI": objects, "chart": chart, "uninstall": undo} {
-			text := jsonText(all)
+		for name, all := range map[string]any{"CLI": objects, "chart": rendered, "uninstall": undo} {
+			text := jsontree.Text(all)
 			containers := strings.Count(text, `"image":"`+image+`"`)
 			want := 0
 			if never {

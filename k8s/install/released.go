@@ -10,41 +10,32 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/equality"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"sigs.k8s.io/yaml"
 
+	"causeway/k8s/install/internal/chart"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/internal/naming"
 	"causeway/k8s/install/internal/podnetwork"
+	"causeway/k8s/install/options"
 )
 
 // This file finds out how a Helm release is installed. Its stored options are
 // not enough, because Helm may fail or skip its hooks.
 
-// findObject is kube.Get, but returns nil if the object does not exist.
-func findObject[T any, P kube.Typed[T]](ctx context.Context, c *apiClient, namespace, name string) (*T, error) {
-	found, err := kube.Get[T, P](ctx, c, namespace, name)
-	if apierrors.IsNotFound(err) {
-		return nil, nil
-	} else if err != nil {
-		return nil, fmt.Errorf("the API server %s: %w", c.Host, err)
-	}
-	return found, nil
-}
-
 // released returns the installed options, or nil for a new installation, and the
 // settings that were detected earlier.
-func (c *apiClient) released(ctx context.Context, namespace string) (has *Options, d detected, err error) {
-	stored, err := findObject[corev1.ConfigMap](ctx, c, namespace, OptionsName)
+func (c *apiClient) released(ctx context.Context, namespace string) (has *options.Options, d detected, err error) {
+	stored, err := kube.Find[corev1.ConfigMap](ctx, c.Client, namespace, OptionsName)
 	if stored == nil {
 		return nil, d, err
 	}
-	agents, err := findObject[appsv1.DaemonSet](ctx, c, namespace, AgentName)
+	agents, err := kube.Find[appsv1.DaemonSet](ctx, c.Client, namespace, AgentName)
 	if err != nil {
 		return nil, d, err
 	}
-	store, err := findObject[appsv1.StatefulSet](ctx, c, namespace, StoreName)
+	store, err := kube.Find[appsv1.StatefulSet](ctx, c.Client, namespace, StoreName)
 	if err != nil {
 		return nil, d, err
 	}
@@ -68,15 +59,15 @@ func (c *apiClient) released(ctx context.Context, namespace string) (has *Option
 // data, or if Helm created nothing after the Job had stored them.
 func (c *apiClient) storedOptions(
 	ctx context.Context, stored *corev1.ConfigMap, running bool,
-) (has *Options, d detected, err error) {
+) (has *options.Options, d detected, err error) {
 	if !running {
 		if store, err := c.keeper(stored.Namespace).Survey(ctx); err != nil || !store.Used() {
 			return nil, d, err
 		}
 	}
 	// Unknown fields are ignored, so that a rollback can read a later release's.
-	if has, err = parseStored(stored, yaml.Unmarshal); err != nil {
-		return nil, d, fmt.Errorf("ConfigMap %s/%s: %s: %w", stored.Namespace, stored.Name, optionsKey, err)
+	if has, err = options.ParseStored(stored, yaml.Unmarshal); err != nil {
+		return nil, d, fmt.Errorf("ConfigMap %s/%s: %s: %w", stored.Namespace, stored.Name, options.StoredKey, err)
 	}
 	if err := yaml.Unmarshal([]byte(stored.Data[detectedKey]), &d); err != nil {
 		return nil, d, fmt.Errorf("ConfigMap %s/%s: %s: %w", stored.Namespace, stored.Name, detectedKey, err)
@@ -90,7 +81,7 @@ func (c *apiClient) revisions(
 	ctx context.Context, namespace, component string,
 ) (map[string]corev1.PodTemplateSpec, error) {
 	all, err := kube.List[appsv1.ControllerRevision](ctx, c, namespace, metav1.ListOptions{
-		LabelSelector: labelComponent + "=" + component,
+		LabelSelector: naming.LabelComponent + "=" + component,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("the API server %s: list ControllerRevisions: %w", c.Host, err)
@@ -116,7 +107,7 @@ func templateOf(revision appsv1.ControllerRevision) (corev1.PodTemplateSpec, err
 
 // readStore sets the options that etcd's StatefulSet and volumes reveal, except those
 // that only affect the pods.
-func (c *apiClient) readStore(ctx context.Context, has *Options, store *appsv1.StatefulSet) error {
+func (c *apiClient) readStore(ctx context.Context, has *options.Options, store *appsv1.StatefulSet) error {
 	has.Etcd.Token = podnetwork.PodSetting(&store.Spec.Template.Spec, "--initial-cluster-token")
 	for _, claim := range store.Spec.VolumeClaimTemplates {
 		has.Etcd.StorageClass = ""
@@ -142,7 +133,7 @@ func sameSize(a, b string) bool {
 }
 
 // readStorePods sets the options that etcd's pod template reveals.
-func (o *Options) readStorePods(template *corev1.PodTemplateSpec) {
+func readStorePods(o *options.Options, template *corev1.PodTemplateSpec) {
 	pod := &template.Spec
 	etcd := pod.Containers[0]
 	o.Etcd.Token = podnetwork.PodSetting(pod, "--initial-cluster-token")
@@ -164,10 +155,10 @@ func (o *Options) readStorePods(template *corev1.PodTemplateSpec) {
 	o.Etcd.PodLabels = template.Labels
 	o.Etcd.PodAnnotations = maps.Clone(template.Annotations)
 	delete(o.Etcd.PodAnnotations, restartedAt)
-	o.APIServer = APIServer{}
+	o.APIServer = options.APIServer{}
 	o.ImagePullSecrets = nil
 	if host := podnetwork.PodSetting(pod, "KUBERNETES_SERVICE_HOST"); host != "" {
-		o.APIServer = APIServer{Host: host, Port: podnetwork.PodSetting(pod, "KUBERNETES_SERVICE_PORT")}
+		o.APIServer = options.APIServer{Host: host, Port: podnetwork.PodSetting(pod, "KUBERNETES_SERVICE_PORT")}
 	}
 	for _, secret := range pod.ImagePullSecrets {
 		o.ImagePullSecrets = append(o.ImagePullSecrets, secret.Name)
@@ -180,7 +171,7 @@ func schedulingOf(pod *corev1.PodSpec) (selector map[string]string, tolerations 
 	delete(selector, corev1.LabelOSStable)
 	for _, t := range pod.Tolerations {
 		isDefault := len(pod.Tolerations) == 1 && t == corev1.Toleration{Operator: corev1.TolerationOpExists}
-		if !isDefault && !slices.Contains(storeTolerations, t) {
+		if !isDefault && !slices.Contains(chart.StoreTolerations, t) {
 			tolerations = append(tolerations, t)
 		}
 	}

@@ -15,13 +15,17 @@ import (
 
 	"causeway/internal/kinds"
 	"causeway/k8s/etcdkeeper"
+	"causeway/k8s/install/internal/chart"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/internal/naming"
+	"causeway/k8s/install/options"
+	"causeway/k8s/install/progress"
 )
 
 // Uninstall deletes an installation in reverse order, waits for each object and
 // reports it. Unless purge is set, it keeps the etcd volumes, CA, options and
 // namespace, so that peers recognize a later installation, and the CRDs in use.
-func (c *Cluster) Uninstall(ctx context.Context, namespace string, purge bool, report func(Step)) error {
+func (c *Cluster) Uninstall(ctx context.Context, namespace string, purge bool, report func(progress.Step)) error {
 	o, err := c.Installed(ctx, namespace)
 	if err != nil {
 		return err
@@ -31,11 +35,11 @@ func (c *Cluster) Uninstall(ctx context.Context, namespace string, purge bool, r
 
 // Remove is Uninstall with the installation's options, in which the caller may
 // have replaced an image that does not run.
-func (c *Cluster) Remove(ctx context.Context, o *Options, purge bool, report func(Step)) error {
-	if err := c.api.checkDriverChange(ctx, o.WorkloadIdentity.csiDriver(), ""); err != nil {
+func (c *Cluster) Remove(ctx context.Context, o *options.Options, purge bool, report func(progress.Step)) error {
+	if err := c.api.checkDriverChange(ctx, o.WorkloadIdentity.DriverName(), ""); err != nil {
 		return err
 	}
-	all, err := objectEntries(*o)
+	all, err := chart.Entries(*o)
 	if err != nil {
 		return err
 	}
@@ -71,9 +75,9 @@ func (c *Cluster) Remove(ctx context.Context, o *Options, purge bool, report fun
 // the next run can repeat them all, because the options are deleted last.
 type removal struct {
 	c      *Cluster
-	o      *Options
+	o      *options.Options
 	purge  bool
-	report func(Step)
+	report func(progress.Step)
 	sweep  sweeper
 	nodes  *nodeCleaner
 
@@ -91,25 +95,25 @@ func (r *removal) prepare(ctx context.Context) error {
 			r.objects = r.c.keepUsed(ctx, r.objects, kube.OfKind(k.APIVersion(), k.Name), r.report)
 		}
 	}
-	namespace, err := findObject[corev1.Namespace](ctx, r.c.api, "", r.o.Namespace)
+	namespace, err := kube.Find[corev1.Namespace](ctx, r.c.api.Client, "", r.o.Namespace)
 	if namespace == nil || namespace.DeletionTimestamp != nil { // It admits no pod.
 		return err
 	}
 	if r.restore, err = r.c.needsNodeRestore(ctx, &r.nodes.o); err != nil {
 		return err
 	}
-	if r.o.hasRoutes() {
+	if r.o.HasRoutes() {
 		if err := r.c.uninstallController(ctx, r.nodes.o, r.report); err != nil {
 			return err
 		}
 	}
-	agents, err := findObject[appsv1.DaemonSet](ctx, r.c.api, r.o.Namespace, AgentName)
+	agents, err := kube.Find[appsv1.DaemonSet](ctx, r.c.api.Client, r.o.Namespace, AgentName)
 	if agents == nil || !r.restore {
 		return err
 	}
 	// Without agents, no pod can start while nodes still call the plugin. The
 	// datapath must stay until kube-proxy has no mirrored EndpointSlices.
-	if err = r.nodes.start(ctx, undoPlan{OnlyCNI: true}); err == nil {
+	if err = r.nodes.start(ctx, chart.UndoPlan{OnlyCNI: true}); err == nil {
 		_, _, err = r.nodes.await(ctx, 1)
 	}
 	return err
@@ -143,7 +147,7 @@ func (r *removal) cleanNodes(ctx context.Context) error {
 	}
 
 	if r.restore {
-		if err := r.nodes.start(ctx, undoPlan{Purge: r.purge}); err != nil {
+		if err := r.nodes.start(ctx, chart.UndoPlan{Purge: r.purge}); err != nil {
 			return err
 		}
 	}
@@ -183,7 +187,7 @@ func (r *removal) removeRetained(ctx context.Context) (err error) {
 	}
 	if !r.purge {
 		for _, e := range append(r.objects, r.options, r.namespace) {
-			r.report(Step{Object: e.String(), Did: Left, Text: "--purge deletes it"})
+			r.report(progress.Step{Object: e.String(), Did: progress.Left, Text: "--purge deletes it"})
 		}
 		return nil
 	}
@@ -198,7 +202,7 @@ func (r *removal) removeRetained(ctx context.Context) (err error) {
 
 // removeNamespace deletes the namespace or, if it is the user's, the options.
 func (r *removal) removeNamespace(ctx context.Context) error {
-	namespace, err := findObject[corev1.Namespace](ctx, r.c.api, "", r.o.Namespace)
+	namespace, err := kube.Find[corev1.Namespace](ctx, r.c.api.Client, "", r.o.Namespace)
 	if namespace == nil {
 		return err
 	}
@@ -209,7 +213,7 @@ func (r *removal) removeNamespace(ctx context.Context) error {
 	last := r.namespace
 	kept := ""
 	if why != "" {
-		r.report(Step{Object: r.namespace.String(), Did: Left, Text: why})
+		r.report(progress.Step{Object: r.namespace.String(), Did: progress.Left, Text: why})
 		last = r.options
 		kept = namespace.Name
 	}
@@ -219,9 +223,9 @@ func (r *removal) removeNamespace(ctx context.Context) error {
 	}
 	switch {
 	case err != nil || namespace.DeletionTimestamp != nil:
-	case r.o.Mode == ModeCNI && !r.nodes.complete:
-		r.report(Step{
-			Object: "annotation " + annotationPurged + " of Namespace " + metav1.NamespaceSystem, Did: Left,
+	case r.o.Mode == options.ModeCNI && !r.nodes.complete:
+		r.report(progress.Step{
+			Object: "annotation " + annotationPurged + " of Namespace " + metav1.NamespaceSystem, Did: progress.Left,
 			Text: "it tells a later install that the running pods have Causeway's network",
 		})
 		err = r.c.markPurged(ctx)
@@ -236,7 +240,7 @@ func (r *removal) removeNamespace(ctx context.Context) error {
 
 // retainedObjects returns the objects that outlive an installation, other than
 // the options and the namespace.
-func (c *Cluster) retainedObjects(ctx context.Context, o *Options) (out []kube.Entry, err error) {
+func (c *Cluster) retainedObjects(ctx context.Context, o *options.Options) (out []kube.Entry, err error) {
 	store, err := c.api.keeper(o.Namespace).Survey(ctx)
 	if err != nil {
 		return nil, err
@@ -253,9 +257,9 @@ func (c *Cluster) retainedObjects(ctx context.Context, o *Options) (out []kube.E
 		}
 	}
 	if store.Record != nil {
-		objects = append(objects, &corev1.ConfigMap{ObjectMeta: objectMeta(o.Namespace, etcdkeeper.StateName, storeComponent)})
+		objects = append(objects, &corev1.ConfigMap{ObjectMeta: naming.ObjectMeta(o.Namespace, etcdkeeper.StateName, naming.StoreComponent)})
 	}
-	objects = append(objects, &corev1.Secret{ObjectMeta: objectMeta(o.Namespace, AuthorityName, "")})
+	objects = append(objects, &corev1.Secret{ObjectMeta: naming.ObjectMeta(o.Namespace, AuthorityName, "")})
 	for _, object := range objects {
 		kube.SetKind(object)
 	}
@@ -263,7 +267,7 @@ func (c *Cluster) retainedObjects(ctx context.Context, o *Options) (out []kube.E
 }
 
 // delete deletes an object and its dependents, and waits until it is gone.
-func (c *apiClient) delete(ctx context.Context, e kube.Entry, report func(Step)) error {
+func (c *apiClient) delete(ctx context.Context, e kube.Entry, report func(progress.Step)) error {
 	if e.GetKind() == csiDriverKind {
 		if ours, _, err := c.driverOwner(ctx, e.GetName()); err != nil || !ours {
 			return err
@@ -285,6 +289,6 @@ func (c *apiClient) delete(ctx context.Context, e kube.Entry, report func(Step))
 	}); err != nil {
 		return err
 	}
-	report(Step{Object: e.String(), Did: Deleted})
+	report(progress.Step{Object: e.String(), Did: progress.Deleted})
 	return nil
 }

@@ -13,7 +13,10 @@ import (
 
 	"causeway/internal/kinds"
 	"causeway/internal/version"
+	"causeway/k8s/install/internal/chart"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/options"
+	"causeway/k8s/install/progress"
 	"causeway/k8s/newnodes"
 	"causeway/k8s/rollback"
 )
@@ -30,7 +33,7 @@ var rejectedOptions = rollback.Loss{
 
 // CheckRollback returns the options to roll back with, even for a Helm release, and
 // what the cluster's objects use that the previous version lacks. It changes nothing.
-func (c *Cluster) CheckRollback(ctx context.Context, namespace string) (*Options, rollback.Losses, error) {
+func (c *Cluster) CheckRollback(ctx context.Context, namespace string) (*options.Options, rollback.Losses, error) {
 	o, err := c.Installed(ctx, namespace)
 	if errors.Is(err, ErrHelmRelease) {
 		o, _, err = c.api.released(ctx, namespace)
@@ -41,10 +44,10 @@ func (c *Cluster) CheckRollback(ctx context.Context, namespace string) (*Options
 		return nil, nil, fmt.Errorf("%w in the namespace %s of %s", ErrNotInstalled, namespace, c.api.Host)
 	}
 
-	o.rollsBack = true
-	lost := o.rollbackLosses()
+	o.RollsBack = true
+	lost := rollbackLosses(o)
 	checker := rollback.Checker{
-		Losses: &lost, Chained: o.Mode == ModeChained, Gateway: o.Gateway.Enabled,
+		Losses: &lost, Chained: o.Mode == options.ModeChained, Gateway: o.Gateway.Enabled,
 		List: func(k kinds.Kind, each func(rollback.Object)) error { return c.api.scan(ctx, k, each) },
 	}
 	if checker.Chained {
@@ -61,12 +64,12 @@ func (c *Cluster) CheckRollback(ctx context.Context, namespace string) (*Options
 
 // rollbackLosses lists the options that must be reset before a rollback. Helm resets
 // them itself; see [rollback.Losses.CheckValues].
-func (o *Options) rollbackLosses() (lost rollback.Losses) {
+func rollbackLosses(o *options.Options) (lost rollback.Losses) {
 	if o.Release != "" {
 		return nil
 	}
 
-	for _, flag := range o.flagsNewerThan(version.Previous) {
+	for _, flag := range flagsNewerThan(o, version.Previous) {
 		lost.Add(rejectedOptions, flag)
 	}
 	lost.CheckAliasPool(o.Aliases)
@@ -75,7 +78,7 @@ func (o *Options) rollbackLosses() (lost rollback.Losses) {
 
 // CheckRollbackCluster runs the preflight checks for the options of CheckRollback with
 // another image. For a Helm release, it only checks that etcd keeps its quorum.
-func (c *Cluster) CheckRollbackCluster(ctx context.Context, o Options) error {
+func (c *Cluster) CheckRollbackCluster(ctx context.Context, o options.Options) error {
 	if o.Release != "" {
 		return c.preflight.checkStoreChange(ctx, o, o)
 	}
@@ -110,8 +113,8 @@ func (c *apiClient) scan(ctx context.Context, k kinds.Kind, each func(rollback.O
 // FinishRollback waits for the pods of the previous version, which Install or Helm has
 // applied, and removes the CRDs that they do not use. Otherwise
 // the API server would accept access controls that nothing enforces.
-func (c *Cluster) FinishRollback(ctx context.Context, o Options, report func(Step)) error {
-	workloads, err := workloadObjects(o)
+func (c *Cluster) FinishRollback(ctx context.Context, o options.Options, report func(progress.Step)) error {
+	workloads, err := chart.Workloads(o)
 	if err == nil {
 		workloads, err = c.api.existing(ctx, workloads) // With Helm, the former values decide.
 	}
@@ -124,7 +127,7 @@ func (c *Cluster) FinishRollback(ctx context.Context, o Options, report func(Ste
 	}
 
 	for _, k := range kinds.All.Where(func(k kinds.Kind) bool { return k.Owned() && version.After(k.Since, version.Previous) }) {
-		for _, crd := range c.keepUsed(ctx, []kube.Entry{ownedCRD(k)}, kube.OfKind(k.APIVersion(), k.Name), func(s Step) {
+		for _, crd := range c.keepUsed(ctx, []kube.Entry{ownedCRD(k)}, kube.OfKind(k.APIVersion(), k.Name), func(s progress.Step) {
 			s.Text = "it has objects, which nothing enforces"
 			report(s)
 		}) {
@@ -137,8 +140,8 @@ func (c *Cluster) FinishRollback(ctx context.Context, o Options, report func(Ste
 }
 
 // openNewNodes removes the controller's taints, which the previous controller does not know.
-func (c *Cluster) openNewNodes(ctx context.Context, o Options, report func(Step)) error {
-	if o.Mode != ModeChained || errors.Is(ctx.Err(), context.Canceled) {
+func (c *Cluster) openNewNodes(ctx context.Context, o options.Options, report func(progress.Step)) error {
+	if o.Mode != options.ModeChained || errors.Is(ctx.Err(), context.Canceled) {
 		return nil
 	}
 
@@ -148,7 +151,7 @@ func (c *Cluster) openNewNodes(ctx context.Context, o Options, report func(Step)
 
 	untainted, err := newnodes.RemoveAll(ctx, c.api.Core)
 	if len(untainted) > 0 {
-		report(Step{Object: "startup taint of " + summarizeNodes(untainted), Did: Deleted})
+		report(progress.Step{Object: "startup taint of " + summarizeNodes(untainted), Did: progress.Deleted})
 	}
 	return err
 }

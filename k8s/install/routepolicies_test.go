@@ -19,6 +19,8 @@ import (
 	"causeway/internal/dev/testenv"
 	"causeway/internal/kinds"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/internal/sample"
+	"causeway/k8s/install/progress"
 	"causeway/k8s/objects"
 	"causeway/lb/gateway"
 	"causeway/lb/gateway/routepolicy"
@@ -39,8 +41,8 @@ func TestRoutePolicyResource(t *testing.T) {
 	}
 	c, err := Open(cp.admin)
 	must(err)
-	o := testOptions()
-	quiet := func(Step) {}
+	o := sample.Minimal()
+	quiet := func(progress.Step) {}
 	access, err := kube.Entries(slices.Concat([]runtime.Object{ownedCRD(kinds.Named(routepolicy.Kind)).Unstructured}, controllerAccess(o)))
 	must(err)
 	must(c.api.apply(ctx, access, false, false, quiet))

@@ -10,6 +10,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"causeway/internal/version"
+	"causeway/k8s/install/internal/jsontree"
+	"causeway/k8s/install/internal/naming"
+	"causeway/k8s/install/options"
 )
 
 // savedData has a directory for each release, with the objects that it really rendered.
@@ -61,7 +64,7 @@ func wantKept(t *testing.T, path string, before, after any) {
 
 func TestOptionsOfEveryReleaseOpenWhole(t *testing.T) {
 	eachSavedConfigMap(t, OptionsName, func(t *testing.T, release string, all map[string]corev1.ConfigMap) {
-		cluster := clusterOf(t, map[string]string{OptionsName: jsonText(all[OptionsName])})
+		cluster := clusterOf(t, map[string]string{OptionsName: jsontree.Text(all[OptionsName])})
 		o, err := cluster.Installed(t.Context(), all[OptionsName].Namespace)
 		if err != nil {
 			t.Fatal(err)
@@ -76,31 +79,31 @@ func TestOptionsOfEveryReleaseOpenWhole(t *testing.T) {
 		if err := o.Check(); err != nil {
 			t.Error(err)
 		}
-		stored, err := o.optionsObject()
+		stored, err := o.ConfigMap()
 		if err != nil {
 			t.Fatal(err)
 		}
 
-		before := decoded[map[string]any](t, all[OptionsName].Data[optionsKey])
+		before := decoded[map[string]any](t, all[OptionsName].Data[options.StoredKey])
 		masquerades := before["masqueradePeers"] == true
 		delete(before, "masqueradePeers")
-		after := decoded[map[string]any](t, stored.Data[optionsKey])
+		after := decoded[map[string]any](t, stored.Data[options.StoredKey])
 		wantKept(t, "options", before, after)
 		wantKept(t, "new options", after, before)
 
 		// A rollback reads what the upgrade has stored, and restores the previous release's settings.
 		stored.APIVersion = "v1"
 		stored.Kind = "ConfigMap"
-		o, err = clusterOf(t, map[string]string{OptionsName: jsonText(stored)}).Installed(t.Context(), stored.Namespace)
+		o, err = clusterOf(t, map[string]string{OptionsName: jsontree.Text(stored)}).Installed(t.Context(), stored.Namespace)
 		if err != nil {
 			t.Fatal(err)
 		}
-		o.rollsBack = true
-		restored, err := o.optionsObject()
+		o.RollsBack = true
+		restored, err := o.ConfigMap()
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := decoded[map[string]any](t, restored.Data[optionsKey])["masqueradePeers"] == true; got != masquerades {
+		if got := decoded[map[string]any](t, restored.Data[options.StoredKey])["masqueradePeers"] == true; got != masquerades {
 			t.Errorf("after a rollback, masqueradePeers is %t", got)
 		}
 		if got, want := configOf(t, *o), all[AgentName].Data["agent.yaml"]; version.IsPrevious(release) && got != want {
@@ -112,7 +115,7 @@ func TestOptionsOfEveryReleaseOpenWhole(t *testing.T) {
 // "helm upgrade --reuse-values" keeps a release's values, including its chart's defaults.
 func TestValuesOfEveryReleaseOpenWhole(t *testing.T) {
 	eachSavedConfigMap(t, setupName, func(t *testing.T, release string, all map[string]corev1.ConfigMap) {
-		r, err := parseRelease("causeway", DefaultNamespace, all[setupName].Data[valuesKey])
+		r, err := options.ParseRelease("causeway", DefaultNamespace, all[setupName].Data[valuesKey])
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -145,10 +148,10 @@ func TestPodsOfThePreviousChartAreSupported(t *testing.T) {
 			Spec struct{ Template corev1.PodTemplateSpec }
 		}](t, document)
 		pod := workload.Spec.Template
-		if isSupported := templateMarks[pod.Labels[labelComponent]]; isSupported != nil {
+		if isSupported := templateMarks[pod.Labels[naming.LabelComponent]]; isSupported != nil {
 			checked++
 			if !isSupported(&pod.Spec) {
-				t.Errorf("the setup Job would reject its %s pods", pod.Labels[labelComponent])
+				t.Errorf("the setup Job would reject its %s pods", pod.Labels[naming.LabelComponent])
 			}
 		}
 	}

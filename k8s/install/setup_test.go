@@ -18,7 +18,12 @@ import (
 	"causeway/internal/dev/testenv"
 	"causeway/k8s/etcdkeeper"
 	"causeway/k8s/etcdkeeper/plan"
+	"causeway/k8s/install/internal/chart"
+	"causeway/k8s/install/internal/jsontree"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/internal/sample"
+	"causeway/k8s/install/options"
+	"causeway/k8s/install/progress"
 )
 
 // releaseTest plays Helm and the setup Job against a control plane without nodes.
@@ -40,7 +45,7 @@ func newReleaseTest(t *testing.T) *releaseTest {
 	r.job, err = Open(cfg)
 	r.must(nil, err)
 	prepareCluster(t, r.admin)
-	r.must(kube.Create(t.Context(), r.admin.api, namespaceObject(DefaultNamespace)))
+	r.must(kube.Create(t.Context(), r.admin.api, chart.NamespaceObject(DefaultNamespace)))
 	return r
 }
 
@@ -52,7 +57,7 @@ func (r *releaseTest) must(_ any, err error) {
 }
 
 // apply applies either the hooks or the other objects, and returns the Job's values.
-func (r *releaseTest) apply(o Options, values string, hooks bool) string {
+func (r *releaseTest) apply(o options.Options, values string, hooks bool) string {
 	r.Helper()
 	objects, err := renderWith(r.T, o, values)
 	r.must(nil, err)
@@ -69,7 +74,7 @@ func (r *releaseTest) apply(o Options, values string, hooks bool) string {
 }
 
 // setup runs the setup Job, which retries until its permissions are in effect.
-func (r *releaseTest) setup(o Options, values string) (steps stepLog, err error) {
+func (r *releaseTest) setup(o options.Options, values string) (steps stepLog, err error) {
 	r.Helper()
 	p := Preparation{
 		Namespace: o.Namespace, ClusterName: o.ClusterName, Authority: true, Release: "causeway",
@@ -77,7 +82,7 @@ func (r *releaseTest) setup(o Options, values string) (steps stepLog, err error)
 	}
 	testenv.Within(r.T, time.Minute, "the setup Job ends", func() bool {
 		steps = nil
-		if err = r.job.Prepare(r.Context(), p, func(s Step) { steps = append(steps, s) }); err != nil {
+		if err = r.job.Prepare(r.Context(), p, func(s progress.Step) { steps = append(steps, s) }); err != nil {
 			r.Log(err)
 		}
 		return err == nil || errors.Is(err, ErrRejected)
@@ -85,7 +90,7 @@ func (r *releaseTest) setup(o Options, values string) (steps stepLog, err error)
 	return steps, err
 }
 
-func (r *releaseTest) upgrade(o Options, values string) {
+func (r *releaseTest) upgrade(o options.Options, values string) {
 	r.Helper()
 	r.must(r.setup(o, values))
 	r.apply(o, values, false)
@@ -93,7 +98,7 @@ func (r *releaseTest) upgrade(o Options, values string) {
 
 var anyFlag = regexp.MustCompile(` --[a-z-]+`)
 
-func (r *releaseTest) rejects(o Options, values, want string) {
+func (r *releaseTest) rejects(o options.Options, values, want string) {
 	r.Helper()
 	steps, err := r.setup(o, values)
 	if err == nil || !strings.Contains(err.Error(), want) {
@@ -102,7 +107,7 @@ func (r *releaseTest) rejects(o Options, values, want string) {
 	if flag := anyFlag.FindString(strings.ReplaceAll(err.Error(), "uninstall --purge", "")); flag != "" {
 		r.Errorf("%s: the error names the flag%s: %v", values, flag, err)
 	}
-	if slices.ContainsFunc(steps, func(s Step) bool { return s.Did != Detected && s.Did != Warning }) {
+	if slices.ContainsFunc(steps, func(s progress.Step) bool { return s.Did != progress.Detected && s.Did != progress.Warning }) {
 		r.Errorf("%s: rejected after %v", values, steps)
 	}
 }
@@ -154,7 +159,7 @@ func (r *releaseTest) recordVoters() {
 	}
 	r.must(nil, patchObject(r.Context(), r.admin.api,
 		&corev1.ConfigMap{Namespace: DefaultNamespace, Name: etcdkeeper.StateName},
-		map[string]any{"data": map[string]string{"state.json": jsonText(state)}}))
+		map[string]any{"data": map[string]string{"state.json": jsontree.Text(state)}}))
 }
 
 // addCalico makes the cluster look like one with Calico's VXLAN, without pod CIDRs.
@@ -170,8 +175,8 @@ func TestSetupDetectsAndRejects(t *testing.T) {
 	testenv.Release(t, testenv.Install)
 	r := newReleaseTest(t)
 	r.addCalico()
-	o := testOptions()
-	o.Mode = ModeChained
+	o := sample.Minimal()
+	o.Mode = options.ModeChained
 	o.Encryption = ""
 	o.PodCIDRs = nil
 	o.ServiceCIDRs = nil
@@ -229,7 +234,7 @@ func TestSetupDetectsAndRejects(t *testing.T) {
 func TestSetupRecognizesPodsOfALostInstallation(t *testing.T) {
 	testenv.Release(t, testenv.Install)
 	r := newReleaseTest(t)
-	r.upgrade(testOptions(), "")
+	r.upgrade(sample.Minimal(), "")
 
 	crd, err := r.admin.api.Resource(peeringCRD()).Get(t.Context(), peeringCRD().GetName(), metav1.GetOptions{})
 	r.must(nil, err)
@@ -252,8 +257,8 @@ func TestSetupDetectsAPortThatValuesNoLongerSet(t *testing.T) {
 	testenv.Release(t, testenv.Install)
 	r := newReleaseTest(t)
 	r.addCalico()
-	o := testOptions()
-	o.Mode = ModeChained
+	o := sample.Minimal()
+	o.Mode = options.ModeChained
 	o.Encryption = ""
 	o.PodCIDRs = nil
 	o.ServiceCIDRs = nil

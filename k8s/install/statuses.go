@@ -14,6 +14,7 @@ import (
 
 	"causeway/internal/kinds"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/progress"
 	"causeway/k8s/internal/peerings"
 	"causeway/k8s/watch"
 	"causeway/lb/gateway"
@@ -41,7 +42,7 @@ func (s sweeper) resetStatuses(ctx context.Context) (failed error) {
 		})
 		failed = errors.Join(failed, err)
 		if reset > 0 {
-			s.report(Step{Object: "status of " + k.Resource, Did: Deleted, Text: fmt.Sprint(reset)})
+			s.report(progress.Step{Object: "status of " + k.Resource, Did: progress.Deleted, Text: fmt.Sprint(reset)})
 		}
 	}
 	return failed
@@ -88,7 +89,7 @@ func isOwnCondition(o *unstructured.Unstructured, kind string) bool {
 	}
 	// Cilium's lists are atomic, so their last writer manages all conditions. If a
 	// policy has this one, Valid is that of Cilium's operator.
-	if message, holds := condition(o, "causeway.io/Valid"); holds || message != "" {
+	if message, holds := kube.Condition(o, "causeway.io/Valid"); holds || message != "" {
 		return false
 	}
 	ours, others := statusManagers(o, "f:conditions")

@@ -13,7 +13,10 @@ import (
 
 	"causeway/internal/wait"
 	"causeway/k8s/etcdkeeper/plan"
+	"causeway/k8s/install/internal/chart"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/options"
+	"causeway/k8s/install/progress"
 )
 
 // This file checks and awaits changes to a running etcd. The controller makes them.
@@ -22,7 +25,7 @@ func memberName(i int) string { return plan.PodName(i) }
 
 // checkStoreChange rejects members without nodes, and a change that would stop a
 // member needed for quorum.
-func (pf preflight) checkStoreChange(ctx context.Context, has, o Options) error {
+func (pf preflight) checkStoreChange(ctx context.Context, has, o options.Options) error {
 	if err := pf.checkNewMembers(ctx, has, o); err != nil {
 		return err
 	}
@@ -41,7 +44,7 @@ func (pf preflight) checkStoreChange(ctx context.Context, has, o Options) error 
 	return checkQuorum(has, o, pods)
 }
 
-func (pf preflight) checkNewMembers(ctx context.Context, has, o Options) error {
+func (pf preflight) checkNewMembers(ctx context.Context, has, o options.Options) error {
 	var added []string
 	if o.Release == "" { // A rollback of a release may name nodes that are gone.
 		added = slices.DeleteFunc(slices.Clone(o.Etcd.Nodes), func(n string) bool {
@@ -55,16 +58,16 @@ func (pf preflight) checkNewMembers(ctx context.Context, has, o Options) error {
 	if err != nil {
 		return fmt.Errorf("the API server %s: list Nodes: %w", pf.api.Host, err)
 	}
-	if fit := len(chooseNodes(o.storeCandidates(nodes), o.Etcd.Members)); o.Etcd.Members > has.Etcd.Members && fit < o.Etcd.Members {
+	if fit := len(chooseNodes(storeCandidates(&o, nodes), o.Etcd.Members)); o.Etcd.Members > has.Etcd.Members && fit < o.Etcd.Members {
 		return tooFewNodes(fit, len(nodes), o.Etcd.Members)
 	}
-	return checkStoreNodes(nodes, Options{Etcd: Etcd{Nodes: added}})
+	return checkStoreNodes(nodes, options.Options{Etcd: options.Etcd{Nodes: added}})
 }
 
 // checkQuorum rejects a restart of the members while one is needed for quorum, because
 // Kubernetes replaces the pods without checking the others. voters has nil for a
 // member without a pod.
-func checkQuorum(has, o Options, voters map[string]*corev1.Pod) error {
+func checkQuorum(has, o options.Options, voters map[string]*corev1.Pod) error {
 	var unavailable []string
 	restarts := false // whether a ready member restarts; none does in the rollback of a failed upgrade
 	for name, pod := range voters {
@@ -105,7 +108,7 @@ func isReady(p *corev1.Pod) bool {
 
 // awaitMembers waits until the controller has added, moved and removed members as the
 // options say. The controller must be ready.
-func (c *apiClient) awaitMembers(ctx context.Context, o Options, report func(Step)) error {
+func (c *apiClient) awaitMembers(ctx context.Context, o options.Options, report func(progress.Step)) error {
 	const object = "etcd members"
 	last := ""
 	for {
@@ -115,15 +118,15 @@ func (c *apiClient) awaitMembers(ctx context.Context, o Options, report func(Ste
 		}
 		if stored != nil {
 			r := stored.Report
-			if (r.Want == o.Etcd.Members || o.growsStore) && slices.Equal(r.Listed, o.Etcd.Nodes) && !r.Busy {
+			if (r.Want == o.Etcd.Members || o.GrowsStore) && slices.Equal(r.Listed, o.Etcd.Nodes) && !r.Busy {
 				if last != "" {
-					report(Step{Object: object, Did: Ready})
+					report(progress.Step{Object: object, Did: progress.Ready})
 				}
 				return nil
 			}
 			if text := strings.Join(slices.Concat(r.Problems, r.Changes), "; "); text != last && text != "" {
 				last = text
-				report(Step{Object: object, Did: Waiting, Text: text})
+				report(progress.Step{Object: object, Did: progress.Waiting, Text: text})
 			}
 		}
 		if !wait.Sleep(ctx, pollInterval) {
@@ -137,12 +140,12 @@ func (c *apiClient) awaitMembers(ctx context.Context, o Options, report func(Ste
 }
 
 // changesStorePods reports whether two sets of options give etcd different pods.
-func changesStorePods(a, b Options) (bool, error) {
-	before, err := storeStatefulSet(a)
+func changesStorePods(a, b options.Options) (bool, error) {
+	before, err := chart.StoreStatefulSet(a)
 	if err != nil {
 		return false, err
 	}
-	after, err := storeStatefulSet(b)
+	after, err := chart.StoreStatefulSet(b)
 	if err != nil {
 		return false, err
 	}

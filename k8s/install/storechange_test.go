@@ -11,6 +11,10 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"causeway/k8s/etcdkeeper"
+	"causeway/k8s/install/internal/naming"
+	"causeway/k8s/install/internal/sample"
+	"causeway/k8s/install/options"
+	"causeway/k8s/install/progress"
 )
 
 func TestStoreKeepsItsMajority(t *testing.T) {
@@ -30,8 +34,8 @@ func TestStoreKeepsItsMajority(t *testing.T) {
 		"five tolerate one more":       {"- v1 v1 v1 v1", "v2", 5, "<nil>"},
 		"but not with two of them out": {"- v1 - v1 v1", "v2", 5, "without causeway-etcd-0 and causeway-etcd-2"},
 	} {
-		has := testOptions()
-		o := testOptions()
+		has := sample.Minimal()
+		o := sample.Minimal()
 		has.Image = "v1"
 		o.Image = tc.image
 		o.Etcd.Members = tc.wanted
@@ -50,22 +54,22 @@ func TestStoreKeepsItsMajority(t *testing.T) {
 }
 
 func TestMembersDoNotRestartWhenEtcdGrows(t *testing.T) {
-	one := testOptions()
-	three := testOptions()
+	one := sample.Minimal()
+	three := sample.Minimal()
 	one.Etcd.Members = 1
 	one.Etcd.Nodes = []string{"a"}
 	three.Etcd.Nodes = []string{"b", "c", "d"}
 	if err := one.CheckChange(&three); err != nil {
 		t.Error(err)
 	}
-	if a, b := podOf(t, one, storeComponent), podOf(t, three, storeComponent); !reflect.DeepEqual(a, b) {
+	if a, b := podOf(t, one, naming.StoreComponent), podOf(t, three, naming.StoreComponent); !reflect.DeepEqual(a, b) {
 		t.Errorf("the pod template changes:\n%v\n%v", a, b)
 	}
 }
 
 // testMove asks the controller, which does not run here, to move the last member to
 // another node and back.
-func testMove(t *testing.T, c *testClient, o Options) {
+func testMove(t *testing.T, c *testClient, o options.Options) {
 	o.Etcd.Nodes = append(slices.Clone(o.Etcd.Nodes[:2]), "host4")
 	if err := c.CheckCluster(t.Context(), o); err == nil || !strings.Contains(err.Error(), "no node has the label") {
 		t.Errorf("to a node that there is not: %v", err)
@@ -75,7 +79,7 @@ func testMove(t *testing.T, c *testClient, o Options) {
 		to, node string
 	}{{true, "host4", "host3"}, {false, "host4", "host4"}, {false, "host3", "host3"}} {
 		o.Etcd.Nodes[2] = step.to
-		if err := c.Install(t.Context(), o, Settings{DryRun: step.dry, Report: func(Step) {}}); err != nil {
+		if err := c.Install(t.Context(), o, Settings{DryRun: step.dry, Report: func(progress.Step) {}}); err != nil {
 			t.Fatal(err)
 		}
 		spec, err := c.CoreV1().ConfigMaps(o.Namespace).Get(t.Context(), StoreName, metav1.GetOptions{})

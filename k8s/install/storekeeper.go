@@ -9,21 +9,6 @@ func (c *apiClient) keeper(namespace string) *etcdkeeper.Client {
 	return etcdkeeper.ClientOf(c.Dynamic, namespace)
 }
 
-// storeSpec returns what the controller makes of etcd. The template "causeway.etcdSpec" must agree.
-func (o *Options) storeSpec() etcdkeeper.Spec {
-	ports := o.Ports.WithDefaults()
-	members := o.Etcd.Members
-	if o.growsStore {
-		members = 0
-	}
-
-	return etcdkeeper.Spec{
-		Members: members, Nodes: append([]string{}, o.Etcd.Nodes...), Token: o.Etcd.Token,
-		OnNodes:    len(o.Etcd.Nodes) > 0 || (o.Mode == ModeCNI && o.Etcd.StorageClass == ""),
-		ClientPort: int(ports.EtcdClient), PeerPort: int(ports.EtcdPeer),
-	}
-}
-
 func claimNames() (names []string) {
 	for i := range plan.MaxSlots {
 		names = append(names, plan.ClaimName(i))

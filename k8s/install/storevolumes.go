@@ -16,19 +16,18 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"causeway/k8s/etcdkeeper"
+	"causeway/k8s/install/internal/chart"
+	"causeway/k8s/install/internal/jsontree"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/options"
+	"causeway/k8s/install/progress"
 )
 
 // This file prepares etcd's volumes and StatefulSet for the objects that Install or
 // Helm applies next.
 
-func isLarger(size string, than resource.Quantity) bool {
-	q, err := resource.ParseQuantity(size)
-	return err == nil && q.Cmp(than) > 0
-}
-
 // checkStoreData rejects options that do not fit the data that exists.
-func (c *apiClient) checkStoreData(ctx context.Context, o Options) error {
+func (c *apiClient) checkStoreData(ctx context.Context, o options.Options) error {
 	store, err := c.keeper(o.Namespace).Survey(ctx)
 	if err != nil || !store.Used() {
 		return err
@@ -73,7 +72,7 @@ func smallClaims(store *etcdkeeper.Objects, size string) (small []*corev1.Persis
 	}
 	for _, claim := range store.Claims {
 		if claim != nil && claim.Status.Phase == corev1.ClaimBound &&
-			isLarger(size, *claim.Spec.Resources.Requests.Storage()) {
+			options.IsLarger(size, *claim.Spec.Resources.Requests.Storage()) {
 			small = append(small, claim)
 		}
 	}
@@ -81,9 +80,9 @@ func smallClaims(store *etcdkeeper.Objects, size string) (small []*corev1.Persis
 }
 
 // prepareStore finds or places etcd's data, and grows its volumes.
-func (c *apiClient) prepareStore(ctx context.Context, o Options, report func(Step)) error {
+func (c *apiClient) prepareStore(ctx context.Context, o options.Options, report func(progress.Step)) error {
 	keeper := c.keeper(o.Namespace)
-	set, err := storeStatefulSet(o)
+	set, err := chart.StoreStatefulSet(o)
 	if err != nil {
 		return err
 	}
@@ -92,12 +91,12 @@ func (c *apiClient) prepareStore(ctx context.Context, o Options, report func(Ste
 		return err
 	}
 	setup := etcdkeeper.Setup{
-		Spec: o.storeSpec(), Pod: &set.Spec.Template.Spec, Size: resource.MustParse(o.Etcd.StorageSize),
+		Spec: chart.StoreSpec(&o), Pod: &set.Spec.Template.Spec, Size: resource.MustParse(o.Etcd.StorageSize),
 	}
 	if !setup.Spec.OnNodes && o.Release != "" {
 		err := preflight{api: c}.checkStorage(ctx, o)
 		setup.Spec.OnNodes = errors.Is(err, errNoDefaultClass)
-		if isTransient(err) {
+		if kube.FromServer(err) {
 			return err
 		}
 	}
@@ -106,7 +105,7 @@ func (c *apiClient) prepareStore(ctx context.Context, o Options, report func(Ste
 		return fmt.Errorf("prepare etcd's volumes: %w", err)
 	}
 	if before.Record == nil {
-		step := Step{Object: "ConfigMap " + o.Namespace + "/" + etcdkeeper.StateName, Did: Created}
+		step := progress.Step{Object: "ConfigMap " + o.Namespace + "/" + etcdkeeper.StateName, Did: progress.Created}
 		var nodes []string
 		for _, slot := range state.Slots {
 			if slot.Node != "" {
@@ -131,7 +130,7 @@ func (c *apiClient) prepareStore(ctx context.Context, o Options, report func(Ste
 			return err
 		}
 		object := "PersistentVolumeClaim " + o.Namespace + "/" + claim.Name
-		report(Step{Object: object, Did: Configured, Text: o.Etcd.StorageSize})
+		report(progress.Step{Object: object, Did: progress.Configured, Text: o.Etcd.StorageSize})
 	}
 	if before.Set == nil || sameClaim(before.Set.Spec.VolumeClaimTemplates[0], set.Spec.VolumeClaimTemplates[0]) {
 		return nil
@@ -152,7 +151,7 @@ func specOf(e *unstructured.Unstructured) map[string]any { return e.Object["spec
 
 // replaceClaimTemplates recreates the StatefulSet with the claim templates of wanted,
 // which are immutable. The pods keep running, and the new StatefulSet adopts them.
-func (c *apiClient) replaceClaimTemplates(ctx context.Context, wanted kube.Entry, report func(Step)) error {
+func (c *apiClient) replaceClaimTemplates(ctx context.Context, wanted kube.Entry, report func(progress.Step)) error {
 	client := c.Resource(wanted)
 	live, err := client.Get(ctx, StoreName, metav1.GetOptions{})
 	if err != nil {
@@ -181,12 +180,12 @@ func (c *apiClient) replaceClaimTemplates(ctx context.Context, wanted kube.Entry
 		return c.Explain(wanted, err)
 	}
 	// Give the fields back to their owners, or Helm's next apply would conflict.
-	patch := jsonText(map[string]any{"metadata": map[string]any{"managedFields": live.GetManagedFields()}})
+	patch := jsontree.Text(map[string]any{"metadata": map[string]any{"managedFields": live.GetManagedFields()}})
 	_, err = client.Patch(ctx, created.GetName(), types.MergePatchType, []byte(patch), metav1.PatchOptions{})
 	if err != nil {
 		return c.Explain(wanted, err)
 	}
-	report(Step{Object: wanted.String(), Did: Configured, Text: "recreated with a new claim template"})
+	report(progress.Step{Object: wanted.String(), Did: progress.Configured, Text: "recreated with a new claim template"})
 	return nil
 }
 

@@ -15,24 +15,29 @@ import (
 
 	"causeway/internal/dev/testenv"
 	"causeway/k8s/boot"
+	"causeway/k8s/install/internal/chart"
+	"causeway/k8s/install/internal/naming"
+	"causeway/k8s/install/internal/sample"
+	"causeway/k8s/install/options"
+	"causeway/k8s/install/progress"
 	"causeway/k8s/newnodes"
 	"causeway/k8s/objects"
 )
 
 func TestOwnPodsTolerateStartupTaints(t *testing.T) {
-	o := testOptions()
-	check, err := imageCheckPod(o)
+	o := sample.Minimal()
+	check, err := chart.ImageCheckPod(o)
 	if err != nil {
 		t.Fatal(err)
 	}
 
 	for name, tolerations := range map[string][]corev1.Toleration{
-		"etcd": podOf(t, o, storeComponent).Spec.Tolerations, "controller": podOf(t, o, controllerComponent).Spec.Tolerations,
+		"etcd": podOf(t, o, naming.StoreComponent).Spec.Tolerations, "controller": podOf(t, o, naming.ControllerComponent).Spec.Tolerations,
 		"Jobs": check.Spec.Tolerations,
 	} {
 		for _, key := range []string{boot.TaintNotReady, boot.TaintNotReadyAutoscaler, boot.TaintCiliumNotReady} {
 			node := &corev1.Node{Spec: corev1.NodeSpec{Taints: []corev1.Taint{{Key: key, Effect: corev1.TaintEffectNoExecute}}}}
-			if _, left := (Workload{Tolerations: tolerations}).admits(node); len(left) > 0 {
+			if _, left := (options.Workload{Tolerations: tolerations}).Admits(node); len(left) > 0 {
 				t.Errorf("%s: %v is not tolerated", name, left)
 			}
 		}
@@ -41,7 +46,7 @@ func TestOwnPodsTolerateStartupTaints(t *testing.T) {
 
 // kubectl apply would run the hook at once.
 func TestPlainTemplateHasNoUninstallHook(t *testing.T) {
-	for name := range render(t, testOptions()) {
+	for name := range render(t, sample.Minimal()) {
 		if strings.Contains(name, "causeway-uninstall") || strings.Contains(name, "causeway-test") {
 			t.Errorf("it has %s", name)
 		}
@@ -211,12 +216,12 @@ func testNewNodes(t *testing.T, cp *controlPlane, c *testClient) {
 	t.Log("a rollback whose pods do not become ready in time")
 	stop()
 	tasks.Wait()
-	o := testOptions()
-	o.Mode = ModeChained
+	o := sample.Minimal()
+	o.Mode = options.ModeChained
 	o.Namespace = DefaultNamespace
 	short, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	if err := c.FinishRollback(short, o, func(Step) {}); err == nil {
+	if err := c.FinishRollback(short, o, func(progress.Step) {}); err == nil {
 		t.Error("the rollback has finished without ready pods")
 	}
 	node, err := nodes.Get(ctx, "podless", metav1.GetOptions{})

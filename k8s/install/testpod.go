@@ -13,8 +13,12 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"causeway/internal/wait"
+	"causeway/k8s/install/internal/chart"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/internal/naming"
 	"causeway/k8s/install/internal/podstatus"
+	"causeway/k8s/install/options"
+	"causeway/k8s/install/progress"
 )
 
 // Agents, etcd and the controller use the host network, so they become ready even if
@@ -35,7 +39,7 @@ var errNoCause = errors.New("the kubelet has reported no cause: see its log")
 // RunTestPod starts a pod in the pod network of a ready installation, and deletes it
 // again. It fails if the pod does not start on its node. If the cluster does not
 // admit the pod, or ctx expires before a cause is known, it only reports a warning.
-func RunTestPod(ctx context.Context, c *Cluster, o Options, report func(Step)) error {
+func RunTestPod(ctx context.Context, c *Cluster, o options.Options, report func(progress.Step)) error {
 	patience, cancel := context.WithTimeoutCause(ctx, testPodPatience, errNoCause)
 	defer cancel()
 
@@ -44,7 +48,7 @@ func RunTestPod(ctx context.Context, c *Cluster, o Options, report func(Step)) e
 		return ctx.Err()
 	}
 	if errors.Is(err, errUntested) {
-		report(Step{Object: "test pod", Did: Warning, Text: err.Error()})
+		report(progress.Step{Object: "test pod", Did: progress.Warning, Text: err.Error()})
 		return nil
 	}
 	return err
@@ -54,15 +58,15 @@ func RunTestPod(ctx context.Context, c *Cluster, o Options, report func(Step)) e
 type podTest struct {
 	api      *apiClient
 	rollouts rolloutWaiter
-	report   func(Step)
+	report   func(progress.Step)
 }
 
-func (t podTest) run(ctx context.Context, o Options) error {
+func (t podTest) run(ctx context.Context, o options.Options) error {
 	agent, taint, err := t.chooseAgent(ctx, o.Namespace)
 	if err != nil {
 		return fmt.Errorf("%w: %w", errUntested, err)
 	}
-	pod, err := testPodBeside(agent, o)
+	pod, err := chart.TestPodBeside(agent, o)
 	if err != nil {
 		return err
 	}
@@ -79,7 +83,7 @@ func (t podTest) run(ctx context.Context, o Options) error {
 	if taint != "" {
 		text += "; your pods need a toleration, because every node with an agent has a taint, such as " + taint
 	}
-	t.report(Step{Object: "test pod", Did: Ready, Text: text})
+	t.report(progress.Step{Object: "test pod", Did: progress.Ready, Text: text})
 	return nil
 }
 
@@ -87,7 +91,7 @@ func (t podTest) run(ctx context.Context, o Options) error {
 // pods. Otherwise it also returns the taint that keeps them away.
 func (t podTest) chooseAgent(ctx context.Context, namespace string) (agent *corev1.Pod, taint string, err error) {
 	agents, err := kube.List[corev1.Pod](ctx, t.api, namespace, metav1.ListOptions{
-		LabelSelector: selectorText(agentComponent),
+		LabelSelector: selectorText(naming.AgentComponent),
 	})
 	if err != nil {
 		return nil, "", fmt.Errorf("list the agents' pods: %w", err)
@@ -137,7 +141,7 @@ func (t podTest) await(ctx context.Context, pod *corev1.Pod) error {
 			return fmt.Errorf("%w: %w", errUntested, err)
 		case why != "" && why != cause:
 			cause = why
-			t.report(Step{Object: "test pod", Did: Waiting, Text: why})
+			t.report(progress.Step{Object: "test pod", Did: progress.Waiting, Text: why})
 		}
 
 		// Waiting does not fix a wrong directory.
@@ -180,6 +184,6 @@ func (t podTest) delete(ctx context.Context, pod *corev1.Pod) {
 	err := t.api.Core.Delete().Namespace(pod.Namespace).Resource("pods").Name(pod.Name).
 		Body(metav1.NewDeleteOptions(0)).Do(ctx).Error()
 	if err != nil && !apierrors.IsNotFound(err) {
-		t.report(Step{Object: "Pod " + pod.Namespace + "/" + pod.Name, Did: Left, Text: "warning: " + err.Error()})
+		t.report(progress.Step{Object: "Pod " + pod.Namespace + "/" + pod.Name, Did: progress.Left, Text: "warning: " + err.Error()})
 	}
 }

@@ -7,16 +7,19 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"causeway/internal/dev/testenv"
+	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/internal/sample"
+	"causeway/k8s/install/progress"
 )
 
 func TestTLSInspectionInstallsOnlyTheGrantCRD(t *testing.T) {
 	testenv.Release(t, testenv.Install)
-	o := testOptions()
+	o := sample.Minimal()
 	o.TLSInspection.Enabled = true
 	for name, install := range map[string]func(*testClient) error{
-		"CLI": func(c *testClient) error { return c.Install(t.Context(), o, Settings{Report: func(Step) {}}) },
+		"CLI": func(c *testClient) error { return c.Install(t.Context(), o, Settings{Report: func(progress.Step) {}}) },
 		"Helm": func(c *testClient) error {
-			return c.Prepare(t.Context(), Preparation{Namespace: o.Namespace, TLSInspection: true}, func(Step) {})
+			return c.Prepare(t.Context(), Preparation{Namespace: o.Namespace, TLSInspection: true}, func(progress.Step) {})
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -27,7 +30,7 @@ func TestTLSInspectionInstallsOnlyTheGrantCRD(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			crds, err := parseDefinitions(GatewayCRDs())
+			crds, err := kube.ParseDocuments(GatewayCRDs())
 			if err != nil {
 				t.Fatal(err)
 			}

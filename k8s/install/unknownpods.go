@@ -9,14 +9,16 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"causeway/identity"
+	"causeway/k8s/install/internal/chart"
 	"causeway/k8s/install/internal/podnetwork"
+	"causeway/k8s/install/options"
 )
 
 // planUnknownPods lets encryption all drop packets to the unknown addresses in the pod
 // CIDRs, and rejects it if those may be other machines'. The agents would reject it too,
 // so skipChecks only accepts running pods outside the CIDRs.
-func (det detector) planUnknownPods(ctx context.Context, o *Options, skipChecks bool, f *Findings) error {
-	if !o.encryptsPods() || !o.RouteByAddress {
+func (det detector) planUnknownPods(ctx context.Context, o *options.Options, skipChecks bool, f *Findings) error {
+	if !o.EncryptsPods() || !o.RouteByAddress {
 		return nil
 	}
 
@@ -24,7 +26,7 @@ func (det detector) planUnknownPods(ctx context.Context, o *Options, skipChecks 
 	if err != nil {
 		return err
 	}
-	s.Nodes = slices.DeleteFunc(s.Nodes, func(n corev1.Node) bool { return !runsAgent(o.Agent.Workload, &n) })
+	s.Nodes = slices.DeleteFunc(s.Nodes, func(n corev1.Node) bool { return !chart.RunsAgent(o.Agent.Workload, &n) })
 	if skipChecks {
 		s.Pods = nil
 	}
@@ -49,7 +51,7 @@ func (det detector) planUnknownPods(ctx context.Context, o *Options, skipChecks 
 }
 
 // CheckEncryption rejects options whose encryption the setup Job would reject.
-func (c *Cluster) CheckEncryption(ctx context.Context, o Options) error {
+func (c *Cluster) CheckEncryption(ctx context.Context, o options.Options) error {
 	return c.detector.planUnknownPods(ctx, &o, false, new(Findings))
 }
 
@@ -100,7 +102,7 @@ func primaryIPs(n corev1.Node) (ips []string) {
 
 // podOnlyRanges returns the CIDRs that belong to the CNI plugin alone. A VPC's subnet is
 // never among them: even one that is delegated to pods may serve other clusters too.
-func (det detector) podOnlyRanges(ctx context.Context, s podnetwork.Survey, o Options) ([]netip.Prefix, error) {
+func (det detector) podOnlyRanges(ctx context.Context, s podnetwork.Survey, o options.Options) ([]netip.Prefix, error) {
 	switch plugin := s.Plugin(); {
 	case plugin == "Calico" && len(s.Blocks) > 0, plugin == "Azure CNI Overlay", plugin == "Cilium":
 		return det.podRanges(ctx, s, o.ServiceCIDRs)

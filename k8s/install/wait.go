@@ -17,14 +17,18 @@ import (
 	"k8s.io/client-go/rest"
 
 	"causeway/internal/wait"
+	"causeway/k8s/install/internal/chart"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/internal/naming"
 	"causeway/k8s/install/internal/podstatus"
+	"causeway/k8s/install/options"
+	"causeway/k8s/install/progress"
 )
 
 // Wait blocks until all pods of an installation are ready and up to date. If ctx
 // is done first, the error describes what was still pending.
-func (c *Cluster) Wait(ctx context.Context, o Options, report func(Step)) error {
-	workloads, err := workloadObjects(o)
+func (c *Cluster) Wait(ctx context.Context, o options.Options, report func(progress.Step)) error {
+	workloads, err := chart.Workloads(o)
 	if err != nil {
 		return err
 	}
@@ -37,7 +41,7 @@ func (c *Cluster) Wait(ctx context.Context, o Options, report func(Step)) error 
 // rolloutWaiter waits for the pods of workloads and Jobs, and explains delays.
 type rolloutWaiter struct{ api *apiClient }
 
-func (rw rolloutWaiter) waitForAll(ctx context.Context, objects []runtime.Object, report func(Step)) error {
+func (rw rolloutWaiter) waitForAll(ctx context.Context, objects []runtime.Object, report func(progress.Step)) error {
 	all, err := kube.Entries(kube.WithKinds(objects))
 	if err != nil {
 		return err
@@ -70,8 +74,8 @@ type diagnosis struct {
 }
 
 // waitFor polls one object until its pods are ready, and reports its progress.
-func (rw rolloutWaiter) waitFor(ctx context.Context, e kube.Entry, report func(Step)) error {
-	component := e.GetLabels()[labelComponent]
+func (rw rolloutWaiter) waitFor(ctx context.Context, e kube.Entry, report func(progress.Step)) error {
+	component := e.GetLabels()[naming.LabelComponent]
 	lastStatus := "no status seen"
 	var last diagnosis
 	for hopeful := time.Now(); ; {
@@ -88,18 +92,18 @@ func (rw rolloutWaiter) waitFor(ctx context.Context, e kube.Entry, report func(S
 			return fmt.Errorf("%s: %w while waiting for its pods; the rollout continues", e, ctx.Err())
 		case wait.Expired(ctx):
 			return fmt.Errorf("%s: not ready in time (%s): see more with kubectl -n %s describe pods -l %s=%s",
-				e, lastStatus, e.GetNamespace(), labelComponent, component)
+				e, lastStatus, e.GetNamespace(), naming.LabelComponent, component)
 		case err != nil:
 			return err
 		case done:
-			report(Step{Object: e.String(), Did: Ready, Text: text})
+			report(progress.Step{Object: e.String(), Did: progress.Ready, Text: text})
 			return nil
 		case time.Since(hopeful) > podstatus.FailurePatience:
 			return fmt.Errorf("%s: an agent keeps failing (%s): fix the cause, or correct the options with "+
 				"clustermesh upgrade", e, last.hopeless)
 		case text != lastStatus:
 			lastStatus = text
-			report(Step{Object: e.String(), Did: Waiting, Text: text})
+			report(progress.Step{Object: e.String(), Did: progress.Waiting, Text: text})
 		}
 		select {
 		case <-ctx.Done():
@@ -119,7 +123,7 @@ func (rw rolloutWaiter) poll(
 	if err != nil {
 		return "", false, rw.api.Explain(e, err)
 	}
-	text, done, err = progress(object)
+	text, done, err = rolloutProgress(object)
 	if err != nil || done {
 		return text, done, err
 	}
@@ -129,7 +133,7 @@ func (rw rolloutWaiter) poll(
 		}
 	}
 	why := last.why
-	if message, failed := condition(object, "ReplicaFailure"); failed {
+	if message, failed := kube.Condition(object, "ReplicaFailure"); failed {
 		why = podstatus.Tail(message)
 	}
 	if why != "" {
@@ -141,7 +145,7 @@ func (rw rolloutWaiter) poll(
 // diagnose lists an object's pods and their Events.
 func (rw rolloutWaiter) diagnose(ctx context.Context, e kube.Entry, component string) (diagnosis, error) {
 	pods, err := kube.List[corev1.Pod](ctx, rw.api, e.GetNamespace(), metav1.ListOptions{
-		LabelSelector: metav1.FormatLabelSelector(&metav1.LabelSelector{MatchLabels: selector(component)}),
+		LabelSelector: metav1.FormatLabelSelector(&metav1.LabelSelector{MatchLabels: naming.Selector(component)}),
 	})
 	if err != nil {
 		return diagnosis{}, fmt.Errorf("the pods of %s at %s: %w", e, rw.api.Host, err)
@@ -159,8 +163,8 @@ func (rw rolloutWaiter) diagnose(ctx context.Context, e kube.Entry, component st
 	return diagnosis{why, expires, podstatus.HopelessAgent(e.Unstructured, pods, w)}, nil
 }
 
-// progress reports how many of a workload's pods are up to date and ready.
-func progress(object *unstructured.Unstructured) (text string, done bool, err error) {
+// rolloutProgress reports how many of a workload's pods are up to date and ready.
+func rolloutProgress(object *unstructured.Unstructured) (text string, done bool, err error) {
 	var want, updated, ready int32
 	var seen bool
 	switch object.GetKind() {
@@ -295,6 +299,6 @@ func ExplainAgents(ctx context.Context, cfg *rest.Config, namespace string) (ins
 		return false, ""
 	}
 
-	found, _ := c.rollouts.diagnose(ctx, kube.Entry{Unstructured: live}, agentComponent) // It is empty after an error.
+	found, _ := c.rollouts.diagnose(ctx, kube.Entry{Unstructured: live}, naming.AgentComponent) // It is empty after an error.
 	return true, found.why
 }

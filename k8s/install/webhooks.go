@@ -10,7 +10,10 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	klabels "k8s.io/apimachinery/pkg/labels"
 
+	"causeway/k8s/install/internal/chart"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/internal/naming"
+	"causeway/k8s/install/options"
 )
 
 // webhookConfig is a part of a mutating or validating webhook configuration.
@@ -40,10 +43,10 @@ type webhookRule struct {
 // webhookWarnings names the webhooks that could deadlock with Causeway: its pods
 // cannot be created without them, and their own pods wait for an agent. It skips
 // what the user may not read.
-func (det detector) webhookWarnings(ctx context.Context, o Options) (warnings []string) {
+func (det detector) webhookWarnings(ctx context.Context, o options.Options) (warnings []string) {
 	namespace := det.namespaceLabels(ctx, o)
 	for _, kind := range []string{"MutatingWebhookConfiguration", "ValidatingWebhookConfiguration"} {
-		objects, _ := det.api.ListOptional(ctx, admissionAPI, kind, 0)
+		objects, _ := det.api.ListOptional(ctx, naming.AdmissionAPI, kind, 0)
 		for _, object := range objects {
 			config, err := kube.FromEntry[webhookConfig](&object)
 			if err != nil {
@@ -62,20 +65,20 @@ func (det detector) webhookWarnings(ctx context.Context, o Options) (warnings []
 }
 
 // namespaceLabels returns the labels that the installation's namespace will have.
-func (det detector) namespaceLabels(ctx context.Context, o Options) map[string]string {
+func (det detector) namespaceLabels(ctx context.Context, o options.Options) map[string]string {
 	all := map[string]string{corev1.LabelMetadataName: o.Namespace}
 	if existing, err := kube.Get[corev1.Namespace](ctx, det.api, "", o.Namespace); err == nil {
 		maps.Copy(all, existing.Labels)
 	}
 	if o.Release == "" {
-		maps.Copy(all, namespaceObject(o.Namespace).Labels)
+		maps.Copy(all, chart.NamespaceObject(o.Namespace).Labels)
 	}
 	return all
 }
 
 // blocksPods reports whether the webhook runs in the cluster, and must be up to create
 // a pod that the pod network depends on. It assumes that any matchConditions hold.
-func (w webhook) blocksPods(namespace map[string]string, o Options) bool {
+func (w webhook) blocksPods(namespace map[string]string, o options.Options) bool {
 	if w.FailurePolicy == "Ignore" || w.ClientConfig.URL != "" {
 		return false
 	}
@@ -83,9 +86,9 @@ func (w webhook) blocksPods(namespace map[string]string, o Options) bool {
 		return false
 	}
 	for component, given := range map[string]map[string]string{
-		agentComponent: o.Agent.PodLabels, storeComponent: o.Etcd.PodLabels, controllerComponent: o.Controller.PodLabels,
+		naming.AgentComponent: o.Agent.PodLabels, naming.StoreComponent: o.Etcd.PodLabels, naming.ControllerComponent: o.Controller.PodLabels,
 	} {
-		if selects(w.ObjectSelector, klabels.Merge(given, labels(component))) {
+		if selects(w.ObjectSelector, klabels.Merge(given, naming.Labels(component))) {
 			return true
 		}
 	}

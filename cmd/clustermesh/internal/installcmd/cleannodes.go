@@ -3,11 +3,13 @@ package installcmd
 import (
 	"context"
 
+	"github.com/spf13/cobra"
+
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/render"
 	"causeway/k8s/install"
-
-	"github.com/spf13/cobra"
+	"causeway/k8s/install/options"
+	"causeway/k8s/install/progress"
 )
 
 // NewCleanNodesCommand returns the command of the Helm chart's post-delete hook.
@@ -41,7 +43,7 @@ helm uninstall. To do the same later, run clustermesh uninstall.`,
 
 // cleanLeftovers is "uninstall" for an installation that has left no options.
 func cleanLeftovers(
-	ctx context.Context, e *cli.Env, c *install.Cluster, o install.Options, yes, purge bool, report func(install.Step),
+	ctx context.Context, e *cli.Env, c *install.Cluster, o options.Options, yes, purge bool, report func(progress.Step),
 ) error {
 	what := "Clean its nodes"
 	if purge {
@@ -64,8 +66,8 @@ func cleanLeftovers(
 		return err
 	}
 
-	report(install.Step{
-		Object: "Namespace " + o.Namespace, Did: install.Left,
+	report(progress.Step{
+		Object: "Namespace " + o.Namespace, Did: progress.Left,
 		Text: "it has the CA and etcd's volume claims: delete it with kubectl, unless you plan to reinstall",
 	})
 	return nil

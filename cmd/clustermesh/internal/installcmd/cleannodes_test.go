@@ -11,6 +11,8 @@ import (
 	"k8s.io/client-go/rest"
 
 	"causeway/k8s/install"
+	"causeway/k8s/install/options"
+	"causeway/k8s/install/progress"
 )
 
 func TestPurgeWithoutOptionsDeletesKeys(t *testing.T) {
@@ -36,8 +38,8 @@ func TestPurgeWithoutOptionsDeletesKeys(t *testing.T) {
 
 	for _, purge := range []bool{false, true} {
 		applied.Store("")
-		o := install.Options{Namespace: "mesh", Image: "example.com/causeway:v1"}
-		err := cleanLeftovers(t.Context(), nil, c, o, true, purge, func(install.Step) {})
+		o := options.Options{Namespace: "mesh", Image: "example.com/causeway:v1"}
+		err := cleanLeftovers(t.Context(), nil, c, o, true, purge, func(progress.Step) {})
 
 		set := applied.Load().(string)
 		if set == "" || strings.Contains(set, install.EnvPurge) != purge {

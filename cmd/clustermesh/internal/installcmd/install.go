@@ -17,6 +17,8 @@ import (
 	"causeway/internal/validate"
 	"causeway/internal/version"
 	"causeway/k8s/install"
+	"causeway/k8s/install/options"
+	"causeway/k8s/install/progress"
 )
 
 // installFlags are an installation's options on the command line.
@@ -30,7 +32,7 @@ type installFlags struct {
 	skipVirtual             bool
 	timeout                 time.Duration
 	f                       render.Format
-	installed               install.Options // the options before an upgrade
+	installed               options.Options // the options before an upgrade
 }
 
 // installer implements install and upgrade, and reports the steps of any command
@@ -205,8 +207,8 @@ func (ins installer) install(cmd *cobra.Command, i *installFlags, upgrade bool) 
 	}
 	created := false
 	say := ins.reportSteps(i.f, i.dry)
-	report := func(s install.Step) {
-		created = created || s.Did == install.Created
+	report := func(s progress.Step) {
+		created = created || s.Did == progress.Created
 		say(s)
 	}
 	settings.Report = report
@@ -261,7 +263,7 @@ func (ins installer) reportImage(i *installFlags, image string, chosen bool) {
 // flags and the settings detected in the cluster.
 func (i *installFlags) options(
 	ins installer, cmd *cobra.Command, c *install.Cluster, upgrade bool,
-) (*install.Options, error) {
+) (*options.Options, error) {
 	o, err := c.Installed(cmd.Context(), i.kube.Namespace)
 	isNew := false
 	switch {
@@ -269,9 +271,9 @@ func (i *installFlags) options(
 		return nil, err
 	case errors.Is(err, install.ErrNotInstalled) && !upgrade:
 		isNew = true
-		o = &install.Options{
+		o = &options.Options{
 			ClusterName: i.kube.ClusterName(), Namespace: i.kube.Namespace, Image: defaultImage(),
-			Etcd: install.Etcd{Token: install.NewStoreToken()}, NodeCredentials: true,
+			Etcd: options.Etcd{Token: install.NewStoreToken()}, NodeCredentials: true,
 		}
 	case err != nil:
 		return nil, err
@@ -303,21 +305,21 @@ func (i *installFlags) options(
 }
 
 // dryRunActions holds a dry run's wording for each action.
-var dryRunActions = map[string]string{install.Created: "would create", install.Configured: "would change", install.Deleted: "would delete"}
+var dryRunActions = map[string]string{progress.Created: "would create", progress.Configured: "would change", progress.Deleted: "would delete"}
 
 // reportSteps prints the action taken on each object, or with dry the planned action.
-func (ins installer) reportSteps(f render.Format, dry bool) func(install.Step) {
+func (ins installer) reportSteps(f render.Format, dry bool) func(progress.Step) {
 	p := ins.Printer()
-	width := len(install.Configured)
+	width := len(progress.Configured)
 	if dry {
-		width = len(dryRunActions[install.Created])
+		width = len(dryRunActions[progress.Created])
 	}
-	return func(s install.Step) {
+	return func(s progress.Step) {
 		if f != render.FormatTable {
 			_ = render.Encode(ins.Out, f, s, true)
 			return
 		}
-		color := map[string]string{install.Unchanged: render.Faint, install.Waiting: render.Faint, install.Ready: render.Green, install.Deleted: render.Yellow}[s.Did]
+		color := map[string]string{progress.Unchanged: render.Faint, progress.Waiting: render.Faint, progress.Ready: render.Green, progress.Deleted: render.Yellow}[s.Did]
 		text := ""
 		if s.Text != "" {
 			text = "  " + render.Printable(s.Text)
@@ -333,7 +335,7 @@ func (ins installer) reportSteps(f render.Format, dry bool) func(install.Step) {
 func NewUninstallCommand(e *cli.Env) *cobra.Command {
 	k := cli.KubeFlags{}
 	var yes, purge bool
-	var nodes install.Options // the flags for cleaning nodes
+	var nodes options.Options // the flags for cleaning nodes
 	f := render.FormatTable
 	cmd := &cobra.Command{
 		Use:   "uninstall",
@@ -375,7 +377,7 @@ listed. Run the command again to clean them, or to clean up after a Helm release
 			o.CNI.ConfDir = cmp.Or(nodes.CNI.ConfDir, o.CNI.ConfDir)
 			if !yes {
 				what := "Its pods keep the primary CNI plugin's network but lose access to other clusters."
-				if o.Mode == install.ModeCNI {
+				if o.Mode == options.ModeCNI {
 					what = "New pods will not start until another CNI plugin is installed."
 				}
 				if purge {

@@ -6,14 +6,16 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/spf13/cobra"
+
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/render"
 	"causeway/internal/version"
 	"causeway/k8s/install"
+	"causeway/k8s/install/options"
+	"causeway/k8s/install/progress"
 	"causeway/k8s/rollback"
 	"causeway/observe/api"
-
-	"github.com/spf13/cobra"
 )
 
 type rollbackFlags struct {
@@ -155,7 +157,7 @@ func (r *rollbackFlags) askAgent(ctx context.Context) ([]api.Service, []api.Peer
 }
 
 // findTarget sets the plan's image, and a Helm release's revision.
-func (r *rollbackFlags) findTarget(ctx context.Context, c *install.Cluster, o *install.Options, p *rollbackPlan) (err error) {
+func (r *rollbackFlags) findTarget(ctx context.Context, c *install.Cluster, o *options.Options, p *rollbackPlan) (err error) {
 	if o.Release != "" {
 		return helmRelease{r.kube, o.Release}.plan(ctx, p)
 	}
@@ -169,7 +171,7 @@ func (r *rollbackFlags) findTarget(ctx context.Context, c *install.Cluster, o *i
 }
 
 // preflight returns the version to record for the image.
-func (r *rollbackFlags) preflight(ctx context.Context, c *install.Cluster, o install.Options) (string, error) {
+func (r *rollbackFlags) preflight(ctx context.Context, c *install.Cluster, o options.Options) (string, error) {
 	if !r.check && r.image != "" {
 		return install.UnknownVersion, nil // A later rollback must not return to a mistyped image.
 	}
@@ -184,14 +186,14 @@ func (r *rollbackFlags) preflight(ctx context.Context, c *install.Cluster, o ins
 }
 
 func (r *rollbackFlags) apply(
-	ctx context.Context, c *install.Cluster, o install.Options, revision int, imageVersion string, report func(install.Step),
+	ctx context.Context, c *install.Cluster, o options.Options, revision int, imageVersion string, report func(progress.Step),
 ) (err error) {
 	if o.Release != "" {
 		err = helmRelease{r.kube, o.Release}.rollBack(ctx, revision, r.timeout, report)
 	} else {
 		settings := install.Settings{ImageVersion: imageVersion, ForceConflicts: r.forceConflicts}
-		settings.Report = func(s install.Step) {
-			if s.Did != install.Unchanged {
+		settings.Report = func(s progress.Step) {
+			if s.Did != progress.Unchanged {
 				report(s)
 			}
 		}
@@ -205,7 +207,7 @@ func (r *rollbackFlags) apply(
 	if err := c.FinishRollback(ctx, o, report); err != nil {
 		return err
 	}
-	report(install.Step{Object: "cluster " + o.ClusterName, Did: install.Ready, Text: "runs " + o.Image})
+	report(progress.Step{Object: "cluster " + o.ClusterName, Did: progress.Ready, Text: "runs " + o.Image})
 	return nil
 }
 

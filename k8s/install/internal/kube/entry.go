@@ -1,7 +1,9 @@
 package kube
 
 import (
+	"encoding/json"
 	"fmt"
+	"slices"
 
 	"k8s.io/apimachinery/pkg/api/meta"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
@@ -72,4 +74,34 @@ func (e Entry) String() string {
 func (e Entry) Resource() schema.GroupVersionResource {
 	plural, _ := meta.UnsafeGuessKindToResource(e.GroupVersionKind()) // correct for all installed kinds
 	return plural
+}
+
+// Condition reports whether a status condition is true, and its message.
+func Condition(object *unstructured.Unstructured, kind string) (message string, holds bool) {
+	conditions, _, _ := unstructured.NestedSlice(object.Object, "status", "conditions")
+	for _, c := range conditions {
+		if fields, _ := c.(map[string]any); fields["type"] == kind {
+			message, _ = fields["message"].(string)
+			return message, fields["status"] == "True"
+		}
+	}
+	return "", false
+}
+
+// SpecManagedBy reports whether an object's spec has field managers, and only
+// the given ones. Labels and annotations, such as Argo CD's, are not ownership.
+func SpecManagedBy(o *unstructured.Unstructured, managers ...string) (managed bool) {
+	for _, f := range o.GetManagedFields() {
+		var fields map[string]json.RawMessage
+		if text, err := json.Marshal(f.FieldsV1); err != nil || json.Unmarshal(text, &fields) != nil {
+			return false
+		}
+		if fields["f:spec"] != nil && f.Subresource == "" {
+			managed = slices.Contains(managers, f.Manager)
+			if !managed {
+				return false
+			}
+		}
+	}
+	return managed
 }
