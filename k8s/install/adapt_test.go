@@ -7,44 +7,17 @@ import (
 	"strings"
 	"testing"
 
+	"causeway/k8s/install/internal/kubetest"
 	"causeway/k8s/install/internal/podnetwork"
 	"causeway/k8s/install/options"
 )
-
-// yamlNode returns a Linux node as an item of a YAML list.
-func yamlNode(name, labels, spec, kernel string) string {
-	return fmt.Sprintf("{metadata: {name: %s, labels: {kubernetes.io/hostname: %[1]s, kubernetes.io/os: linux, %s}}, spec: {%s}, status: {nodeInfo: {kernelVersion: %q}}}",
-		name, labels, spec, kernel)
-}
-
-// threeNodes returns a list of nodes, with pod CIDRs in 10.244.0.0/16 if cidrs is set.
-func threeNodes(labels string, cidrs bool) string {
-	var nodes []string
-	for i := range 3 {
-		spec := ""
-		if cidrs {
-			spec = fmt.Sprintf("podCIDRs: [10.244.%d.0/24]", i)
-		}
-		nodes = append(nodes, yamlNode(fmt.Sprint("n", i), labels, spec, "6.12.0"))
-	}
-	return "[" + strings.Join(nodes, ", ") + "]"
-}
-
-func yamlDaemon(name, container string) string {
-	return "[{metadata: {name: " + name +
-		", namespace: kube-system}, spec: {template: {spec: {containers: [{" + container + "}]}}}}]"
-}
-
-func yamlPod(address string) string {
-	return "[{metadata: {name: web, namespace: default}, spec: {nodeName: n0}, status: {podIP: " + address + "}}]"
-}
 
 func TestAdapt(t *testing.T) {
 	type objects = map[string]string
 	const kubeadm = `{apiVersion: v1, kind: ConfigMap, data: {ClusterConfiguration: "networking: {podSubnet: 10.244.0.0/16}"}}`
 	const pools = "[{metadata: {name: a}, spec: {cidr: 192.168.0.0/16, vxlanMode: Always}}, {spec: {cidr: 'fd00::/48'}}, {spec: {cidr: 203.0.113.0/24, allowedUses: [LoadBalancer]}}]"
 	calico := objects{
-		"nodes": threeNodes("", true), "ippools": pools, "ipamblocks": "[{}]", "kubeadm-config": kubeadm,
+		"nodes": kubetest.ThreeNodes("", true), "ippools": pools, "ipamblocks": "[{}]", "kubeadm-config": kubeadm,
 	}
 	for name, tc := range map[string]struct {
 		objects objects
@@ -57,31 +30,31 @@ func TestAdapt(t *testing.T) {
 		warnings int
 	}{
 		"kubeadm": {
-			objects: objects{"nodes": threeNodes("", true), "kubeadm-config": kubeadm, "pods": yamlPod("10.244.0.5")},
+			objects: objects{"nodes": kubetest.ThreeNodes("", true), "kubeadm-config": kubeadm, "pods": kubetest.Pods("10.244.0.5")},
 			want:    "false [10.244.0.0/16] 0 [] 0 []",
 		},
 		"new EKS": {
-			objects: objects{"nodes": "[" + yamlNode("n0", "", "", "6.1.0") + "]", "daemonsets": yamlDaemon("aws-node", ""), "pods": yamlPod("192.168.7.9"), "storageclasses": "[{metadata: {name: gp2}}]"},
+			objects: objects{"nodes": "[" + kubetest.Node("n0", "", "", "6.1.0") + "]", "daemonsets": kubetest.DaemonSets("aws-node", ""), "pods": kubetest.Pods("192.168.7.9"), "storageclasses": "[{metadata: {name: gp2}}]"},
 			want:    "true [] 0 [] 1 [n0]", findings: []string{"AWS VPC CNI", "one member", "no default StorageClass", "VPC security groups"}, warnings: 2,
 		},
 		"EKS with policies": {
-			objects: objects{"nodes": threeNodes("", false), "daemonsets": yamlDaemon("aws-node", "args: [--enable-network-policy=true]")},
+			objects: objects{"nodes": kubetest.ThreeNodes("", false), "daemonsets": kubetest.DaemonSets("aws-node", "args: [--enable-network-policy=true]")},
 			want:    "true [] 0 [] 0 []", warnings: 1,
 		},
 		"EKS in strict mode": {
-			objects: objects{"nodes": threeNodes("", false), "daemonsets": yamlDaemon("aws-node", "env: [{name: NETWORK_POLICY_ENFORCING_MODE, value: strict}]")},
+			objects: objects{"nodes": kubetest.ThreeNodes("", false), "daemonsets": kubetest.DaemonSets("aws-node", "env: [{name: NETWORK_POLICY_ENFORCING_MODE, value: strict}]")},
 			want:    "true [] 0 [] 0 []", findings: []string{"policy mode always"}, warnings: 2,
 		},
 		"EKS with aws-node turned off": {
-			objects: objects{"nodes": threeNodes("", true), "kubeadm-config": kubeadm, "daemonsets": "[{metadata: {name: aws-node}, status: {observedGeneration: 2}}]"},
+			objects: objects{"nodes": kubetest.ThreeNodes("", true), "kubeadm-config": kubeadm, "daemonsets": "[{metadata: {name: aws-node}, status: {observedGeneration: 2}}]"},
 			want:    "false [10.244.0.0/16] 0 [] 0 []",
 		},
 		"AKS node subnet": {
-			objects: objects{"nodes": threeNodes(podnetwork.LabelAKS+": mc", false), "pods": yamlPod("10.224.0.9"), "daemonsets": yamlDaemon("azure-npm", "")},
+			objects: objects{"nodes": kubetest.ThreeNodes(podnetwork.LabelAKS+": mc", false), "pods": kubetest.Pods("10.224.0.9"), "daemonsets": kubetest.DaemonSets("azure-npm", "")},
 			want:    "true [] 0 [] 0 []", findings: []string{"plugin: Azure CNI\n"},
 		},
 		"AKS overlay": {
-			objects: objects{"nodes": threeNodes(podnetwork.LabelAKSNetwork+": overlay", false), "nodenetworkconfigs": "[{status: {networkContainers: [{subnetAddressSpace: 10.240.0.0/18}]}}, {status: {networkContainers: [{subnetAddressSpace: 10.240.0.0/18}]}}]"},
+			objects: objects{"nodes": kubetest.ThreeNodes(podnetwork.LabelAKSNetwork+": overlay", false), "nodenetworkconfigs": "[{status: {networkContainers: [{subnetAddressSpace: 10.240.0.0/18}]}}, {status: {networkContainers: [{subnetAddressSpace: 10.240.0.0/18}]}}]"},
 			want:    "true [10.240.0.0/18] 0 [] 0 []", findings: []string{"Azure CNI Overlay"},
 		},
 		"Calico IPAM": {
@@ -93,28 +66,28 @@ func TestAdapt(t *testing.T) {
 			want: "true [192.168.0.0/18] 5000 [] 3 []",
 		},
 		"Calico with host-local": {
-			objects: objects{"nodes": threeNodes("", true), "daemonsets": yamlDaemon("calico-node", ""), "kubeadm-config": kubeadm},
+			objects: objects{"nodes": kubetest.ThreeNodes("", true), "daemonsets": kubetest.DaemonSets("calico-node", ""), "kubeadm-config": kubeadm},
 			want:    "false [10.244.0.0/16] 0 [] 0 []",
 		},
 		"unknown IPAM": {
-			objects: objects{"nodes": threeNodes("", true), "kubeadm-config": kubeadm, "pods": yamlPod("10.32.0.4")},
+			objects: objects{"nodes": kubetest.ThreeNodes("", true), "kubeadm-config": kubeadm, "pods": kubetest.Pods("10.32.0.4")},
 			want:    "true [] 0 [] 0 []", findings: []string{"pod default/web has the address 10.32.0.4"},
 		},
 		"GKE": {
-			objects: objects{"nodes": threeNodes("", true), "pods": "[{spec: {hostNetwork: true, containers: [{command: [sh, -c, 'exec kube-proxy --cluster-cidr=10.244.0.0/14 --v=2']}]}}]"},
+			objects: objects{"nodes": kubetest.ThreeNodes("", true), "pods": "[{spec: {hostNetwork: true, containers: [{command: [sh, -c, 'exec kube-proxy --cluster-cidr=10.244.0.0/14 --v=2']}]}}]"},
 			want:    "false [10.244.0.0/14] 0 [] 0 []",
 		},
 		"kube-proxy has a wrong CIDR": {
-			objects: objects{"nodes": threeNodes("", true), "daemonsets": yamlDaemon("kube-proxy", "args: [--cluster-cidr=10.1.0.0/16]")},
+			objects: objects{"nodes": kubetest.ThreeNodes("", true), "daemonsets": kubetest.DaemonSets("kube-proxy", "args: [--cluster-cidr=10.1.0.0/16]")},
 			want:    "true [] 0 [] 0 []", findings: []string{"--pod-cidr"},
 		},
 		"Cilium's cluster pool": {
-			objects:  objects{"nodes": threeNodes("", false), "daemonsets": yamlDaemon("cilium", ""), "cilium-config": "{apiVersion: v1, kind: ConfigMap, data: {ipam: cluster-pool, cluster-pool-ipv4-cidr: 10.16.0.0/12 10.8.0.0/16}}"},
+			objects:  objects{"nodes": kubetest.ThreeNodes("", false), "daemonsets": kubetest.DaemonSets("cilium", ""), "cilium-config": "{apiVersion: v1, kind: ConfigMap, data: {ipam: cluster-pool, cluster-pool-ipv4-cidr: 10.16.0.0/12 10.8.0.0/16}}"},
 			want:     "true [10.8.0.0/16 10.16.0.0/12] 0 [51881 51882] 0 []",
 			warnings: 1,
 		},
 		"WireGuard's port is taken": {
-			objects:  objects{"nodes": threeNodes("", false), "daemonsets": yamlDaemon("cilium", ""), "cilium-config": "{apiVersion: v1, kind: ConfigMap, data: {enable-wireguard: 'true'}}"},
+			objects:  objects{"nodes": kubetest.ThreeNodes("", false), "daemonsets": kubetest.DaemonSets("cilium", ""), "cilium-config": "{apiVersion: v1, kind: ConfigMap, data: {enable-wireguard: 'true'}}"},
 			want:     "true [] 0 [51881 51882] 0 []",
 			warnings: 1,
 		},
@@ -153,16 +126,16 @@ func TestServiceCIDRsFromARejection(t *testing.T) {
 		`Invalid value: []string{"192.0.2.1"}: failed to allocate IP 192.0.2.1: the provided IP (192.0.2.1) is not in the valid range. The range of valid IPs is 172.20.0.0/16'}`
 	var o options.Options
 	err := clusterOf(t,
-		map[string]string{"kubernetes": forbidden, "services": rejection}).detector.detectServiceCIDRs(t.Context(), &o)
+		map[string]string{"kubernetes": kubetest.Forbidden, "services": rejection}).detector.detectServiceCIDRs(t.Context(), &o)
 	if got := fmt.Sprint(o.ServiceCIDRs); err != nil || got != "[172.20.0.0/16]" {
 		t.Errorf("got %s, %v", got, err)
 	}
 }
 
 func TestUnsupportedPlatforms(t *testing.T) {
-	good := yamlNode("good", "pool: new", "", "6.1.150-1.amzn2023.x86_64")
-	old := yamlNode("old", "", "", "5.15.0-1092-azure")
-	fargate := yamlNode("far", "eks.amazonaws.com/compute-type: fargate", "", "4.14.0")
+	good := kubetest.Node("good", "pool: new", "", "6.1.150-1.amzn2023.x86_64")
+	old := kubetest.Node("old", "", "", "5.15.0-1092-azure")
+	fargate := kubetest.Node("far", "eks.amazonaws.com/compute-type: fargate", "", "4.14.0")
 	const win = "{metadata: {name: win, labels: {kubernetes.io/os: windows}}, status: {nodeInfo: {kernelVersion: 10.0.20348}}}"
 	for name, tc := range map[string]struct {
 		nodes        []string
@@ -174,14 +147,14 @@ func TestUnsupportedPlatforms(t *testing.T) {
 		"supported":             {nodes: []string{good}},
 		"old kernel":            {nodes: []string{good, old}, warning: "node old (Linux 5.15.0-1092-azure)"},
 		"old kernel, unused":    {nodes: []string{good, old}, selector: map[string]string{"pool": "new"}},
-		"RHEL 9":                {nodes: []string{yamlNode("a", "", "", "5.14.0-570.12.1.el9_6.x86_64")}, warning: "probes them"},
+		"RHEL 9":                {nodes: []string{kubetest.Node("a", "", "", "5.14.0-570.12.1.el9_6.x86_64")}, warning: "probes them"},
 		"only Fargate":          {nodes: []string{fargate}, skipVirtual: true, err: "no other node"},
 		"some Fargate":          {nodes: []string{good, fargate}, err: "--skip-virtual-nodes"},
 		"some Fargate, skipped": {nodes: []string{good, fargate}, skipVirtual: true, warning: "AWS Fargate, used by node far"},
 		"some Windows":          {nodes: []string{good, win}, warning: "Windows"},
 		"only Windows":          {nodes: []string{win}, err: "Windows"},
-		"Autopilot":             {nodes: []string{yamlNode("gk3-prod-pool-1", "", "", "6.6.0")}, err: "Autopilot"},
-		"OpenShift":             {nodes: []string{yamlNode("a", "node.openshift.io/os_id: rhcos", "", "5.14.0")}, err: "OpenShift"},
+		"Autopilot":             {nodes: []string{kubetest.Node("gk3-prod-pool-1", "", "", "6.6.0")}, err: "Autopilot"},
+		"OpenShift":             {nodes: []string{kubetest.Node("a", "node.openshift.io/os_id: rhcos", "", "5.14.0")}, err: "OpenShift"},
 		"Calico eBPF":           {nodes: []string{good}, felix: "[{metadata: {name: default}, spec: {bpfEnabled: true}}]", err: "eBPF"},
 	} {
 		c := clusterOf(t, map[string]string{

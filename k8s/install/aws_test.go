@@ -5,30 +5,31 @@ import (
 	"strings"
 	"testing"
 
+	"causeway/k8s/install/internal/kubetest"
 	"causeway/k8s/install/options"
 )
 
 func TestAWSWarnings(t *testing.T) {
 	type objects = map[string]string
 	const podENI = "{name: ENABLE_POD_ENI, value: 'true'}"
-	onAWS := "[" + yamlNode("n0", "", "providerID: 'aws:///a/i-1'", "6.1.0") + "]"
+	onAWS := "[" + kubetest.Node("n0", "", "providerID: 'aws:///a/i-1'", "6.1.0") + "]"
 	balancer := options.Transit{Service: options.TransitLoadBalancer}
 	for name, tc := range map[string]struct {
 		objects objects
 		transit options.Transit
 		want    string
 	}{
-		"plain EKS": {objects: objects{"daemonsets": yamlDaemon("aws-node", ""), "nodes": onAWS}},
+		"plain EKS": {objects: objects{"daemonsets": kubetest.DaemonSets("aws-node", ""), "nodes": onAWS}},
 		"strict security groups": {
-			objects: objects{"daemonsets": yamlDaemon("aws-node", "env: ["+podENI+"]")}, want: "MODE=standard",
+			objects: objects{"daemonsets": kubetest.DaemonSets("aws-node", "env: ["+podENI+"]")}, want: "MODE=standard",
 		},
-		"standard security groups": {objects: objects{"daemonsets": yamlDaemon("aws-node",
+		"standard security groups": {objects: objects{"daemonsets": kubetest.DaemonSets("aws-node",
 			"env: ["+podENI+", {name: POD_SECURITY_GROUP_ENFORCING_MODE, value: standard}]")}},
 		"policy agent": {
-			objects: objects{"daemonsets": yamlDaemon("aws-node", "args: [--enable-network-policy=true]")},
+			objects: objects{"daemonsets": kubetest.DaemonSets("aws-node", "args: [--enable-network-policy=true]")},
 			want:    "254.0.0.0/7",
 		},
-		"transit elsewhere": {objects: objects{"nodes": threeNodes("", true)}, transit: balancer},
+		"transit elsewhere": {objects: objects{"nodes": kubetest.ThreeNodes("", true)}, transit: balancer},
 		"transit through the cloud provider": {
 			objects: objects{"nodes": onAWS}, transit: balancer, want: "--transit-tcp-only",
 		},

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"causeway/k8s/install/internal/kubetest"
 	"causeway/k8s/install/options"
 )
 
@@ -20,7 +21,7 @@ func TestPlanOnADefaultKubeadmCluster(t *testing.T) {
 		{"kube-flannel-ds", "10.244.0.0/16", options.ModeChained, "chained, API server , etcd on [n0]"},
 	} {
 		c := clusterOf(t, map[string]string{
-			"nodes": "[" + yamlNode("n0", "", node, "6.12.0") + "]", "daemonsets": yamlDaemon(tc.plugin, ""),
+			"nodes": "[" + kubetest.Node("n0", "", node, "6.12.0") + "]", "daemonsets": kubetest.DaemonSets(tc.plugin, ""),
 			"pods": "[]", "storageclasses": "[]",
 			"kubeadm-config": `{apiVersion: v1, kind: ConfigMap, data: {ClusterConfiguration: "{controlPlaneEndpoint: ` +
 				`'api.east:6443', networking: {serviceSubnet: 10.96.0.0/12, podSubnet: '` + tc.podSubnet + `'}}"}}`,

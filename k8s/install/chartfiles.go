@@ -8,6 +8,7 @@ import (
 	"causeway/internal/version"
 	"causeway/k8s/install/internal/chart"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/internal/sweep"
 	"causeway/k8s/install/internal/valuesfile"
 	"causeway/k8s/install/options"
 	"causeway/k8s/install/rbac"
@@ -84,7 +85,7 @@ func addTables(files map[string][]byte) error {
 		"controller-rules":    rbac.Controller(false),
 		"gateway-rules":       rbac.Gateway(),
 		"closure-rules":       closureRules(),
-		"sweep-rules":         sweeperRules(),
+		"sweep-rules":         sweep.Rules(),
 		"crd-names":           crdNames,
 		"gateway-crd-names":   rbac.GatewayCRDNames(),
 		"agent-affinity":      supportedNodeAffinity(),

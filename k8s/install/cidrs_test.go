@@ -5,26 +5,18 @@ import (
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
-	"sigs.k8s.io/yaml"
 
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/internal/kubetest"
 	"causeway/k8s/install/internal/podnetwork"
 	"causeway/k8s/install/internal/podstatus"
 	"causeway/k8s/install/options"
 )
 
-func decoded[T any](t *testing.T, text string) (v T) {
-	t.Helper()
-	if err := yaml.Unmarshal([]byte(text), &v); err != nil {
-		t.Fatal(err)
-	}
-	return v
-}
-
 func TestWrongCIDRs(t *testing.T) {
 	s := podnetwork.Survey{
-		Pods: decoded[[]corev1.Pod](t, yamlPod("10.1.1.5")),
-		Nodes: decoded[[]corev1.Node](t, `[{spec: {podCIDRs: [10.1.1.0/24, "fd00:1::/64"]},
+		Pods: kubetest.Decoded[[]corev1.Pod](t, kubetest.Pods("10.1.1.5")),
+		Nodes: kubetest.Decoded[[]corev1.Node](t, `[{spec: {podCIDRs: [10.1.1.0/24, "fd00:1::/64"]},
 			status: {addresses: [{type: InternalIP, address: 10.200.0.1}]}}]`),
 	}
 	check := func(given, got, want string) {
@@ -40,7 +32,7 @@ func TestWrongCIDRs(t *testing.T) {
 		"{routeByAddress: true, podCIDRs: [10.0.0.0/8]}":  "",
 		"{routeByAddress: true, podCIDRs: [10.2.0.0/16]}": "10.1.1.5",
 	} {
-		check(given, podCIDRProblem(s, decoded[options.Options](t, given)), want)
+		check(given, podCIDRProblem(s, kubetest.Decoded[options.Options](t, given)), want)
 	}
 	for _, tc := range [][3]string{ // given, actual, problem
 		{"10.96.0.0/12", "10.96.0.0/16", ""},

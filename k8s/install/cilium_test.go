@@ -2,25 +2,18 @@ package install
 
 import (
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 	"testing"
 
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/internal/kubetest"
 	"causeway/k8s/install/options"
 	"causeway/k8s/install/progress"
 )
 
-// ciliumCluster has a DaemonSet of that name and a cilium-config with the data.
 func ciliumCluster(t *testing.T, daemonSet, tag, data string, more map[string]string) *Cluster {
-	objects := map[string]string{
-		"daemonsets": fmt.Sprintf("[{metadata: {name: %s, namespace: kube-system}, spec: {template: {spec: {containers: "+
-			"[{name: cilium-agent, image: 'registry.example:5000/cilium:%s@sha256:00'}]}}}}]", daemonSet, tag),
-		"cilium-config": "{apiVersion: v1, kind: ConfigMap, data: {" + data + "}}",
-	}
-	maps.Copy(objects, more)
-	return clusterOf(t, objects)
+	return clusterOf(t, kubetest.WithCilium(daemonSet, tag, data, more))
 }
 
 func TestAdaptToCilium(t *testing.T) {
@@ -65,7 +58,7 @@ func TestPreflightRejectsCilium(t *testing.T) {
 		"mesh client":   {more: objects{"cilium-clustermesh": "{apiVersion: v1, kind: Secret, data: {west: eA==}}"}, want: "Secret cilium-clustermesh"},
 		"its MCS":       {config: "clustermesh-enable-mcs-api: 'true'", want: "ClusterMesh"},
 		"disconnected":  {more: objects{"cilium-clustermesh": "{apiVersion: v1, kind: Secret}"}},
-		"hidden Secret": {more: objects{"cilium-clustermesh": forbidden, "cilium-config": forbidden}},
+		"hidden Secret": {more: objects{"cilium-clustermesh": kubetest.Forbidden, "cilium-config": kubetest.Forbidden}},
 	} {
 		o := options.Options{Mode: options.ModeChained, RouteByAddress: true, Ports: options.Ports{WireGuard: []uint16{51900, c.port}}}
 		err := ciliumCluster(t, "cilium", c.tag, c.config, c.more).preflight.checkCilium(t.Context(), o)

@@ -20,6 +20,7 @@ import (
 	"causeway/internal/kinds"
 	"causeway/k8s"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/internal/sweep"
 	"causeway/k8s/install/options"
 	"causeway/k8s/install/progress"
 	"causeway/k8s/watch"
@@ -146,8 +147,8 @@ func describeImport(o *v1beta1.ServiceImport, services map[lb.Name]*corev1.Servi
 	return i
 }
 
-func (m *CiliumOperator) eachImport(ctx context.Context, visit visitor) error {
-	return sweeper{api: m.api}.each(ctx, query{kind: kinds.Named(v1beta1.ServiceImportKindName)}, visit)
+func (m *CiliumOperator) eachImport(ctx context.Context, visit sweep.Visitor) error {
+	return sweep.New(m.api.Client, nil).Each(ctx, sweep.Query{Kind: kinds.Named(v1beta1.ServiceImportKindName)}, visit)
 }
 
 // Release marks Cilium's ServiceImports as Causeway's, whose leader then adopts them.
@@ -159,7 +160,7 @@ func (m *CiliumOperator) Release(ctx context.Context) error {
 		}
 
 		annotations := o.GetAnnotations()
-		annotations[annotationDerived] = derivedName(o, o.GetName())
+		annotations[sweep.AnnotationDerived] = sweep.DerivedName(o, o.GetName())
 		delete(annotations, cilium.FamiliesAnnotation)
 		o.SetAnnotations(annotations)
 
@@ -183,17 +184,17 @@ func (m *CiliumOperator) Release(ctx context.Context) error {
 // headless derived Services, and its EndpointSlices of exported and remote pods. It leaves
 // them behind even when ClusterMesh is disabled. Causeway has its own.
 func (m *CiliumOperator) RemoveStale(ctx context.Context) error {
-	s := sweeper{m.api, func(progress.Step) {}}
-	services := query{kind: kinds.Named("Service"), labels: v1beta1.LabelServiceName}
-	copies := query{
-		kind:   kinds.Named("EndpointSlice"),
-		labels: fmt.Sprintf("%s in (%s,%s)", discoveryv1.LabelManagedBy, cilium.ExportManager, cilium.MirrorManager),
+	s := sweep.New(m.api.Client, func(progress.Step) {})
+	services := sweep.Query{Kind: kinds.Named("Service"), Labels: v1beta1.LabelServiceName}
+	copies := sweep.Query{
+		Kind:   kinds.Named("EndpointSlice"),
+		Labels: fmt.Sprintf("%s in (%s,%s)", discoveryv1.LabelManagedBy, cilium.ExportManager, cilium.MirrorManager),
 	}
 
 	return errors.Join(
-		s.deleteAll(ctx, services, "", func(o *unstructured.Unstructured) bool {
+		s.DeleteAll(ctx, services, "", func(o *unstructured.Unstructured) bool {
 			name := lb.Name{Namespace: o.GetNamespace(), Name: o.GetName()}
 			return slices.ContainsFunc(m.Imports, func(i CiliumImport) bool { return i.Service == name && i.Headless })
 		}),
-		s.deleteAll(ctx, copies, "", nil))
+		s.DeleteAll(ctx, copies, "", nil))
 }

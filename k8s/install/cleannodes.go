@@ -22,6 +22,7 @@ import (
 	"causeway/k8s/install/internal/chart"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/naming"
+	"causeway/k8s/install/internal/sweep"
 	"causeway/k8s/install/options"
 	"causeway/k8s/install/progress"
 )
@@ -56,10 +57,10 @@ func cleanNodes(ctx context.Context, c *Cluster, o options.Options, purge bool, 
 		defer cleaner.releasePods(ctx)()
 		// A failure must not spare the nodes, where no pod starts until they are clean.
 		// The second pass reports it, and finds the last writes of terminating pods.
-		sweep := sweeper{c.api, report}
+		sweep := sweep.New(c.api.Client, report)
 		early, cancel := context.WithTimeout(ctx, cleanPatience)
 		defer cancel()
-		_ = sweep.removeMirrors(early)
+		_ = sweep.RemoveMirrors(early)
 		errTaints := cleaner.removeTaints(ctx) // First, since cleaning may fail or use up the time.
 		err := cleaner.start(ctx, chart.UndoPlan{Purge: purge})
 		if err == nil {
@@ -67,7 +68,7 @@ func cleanNodes(ctx context.Context, c *Cluster, o options.Options, purge bool, 
 		} else {
 			err = errors.Join(err, cleaner.stop(ctx))
 		}
-		return errors.Join(err, errTaints, sweep.removeMirrors(ctx), sweep.resetStatuses(ctx))
+		return errors.Join(err, errTaints, sweep.RemoveMirrors(ctx), sweep.ResetStatuses(ctx))
 	})
 }
 

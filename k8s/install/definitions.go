@@ -18,6 +18,7 @@ import (
 
 	"causeway/k8s/install/internal/crds"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/internal/sweep"
 	"causeway/k8s/install/progress"
 	"causeway/k8s/relay"
 )
@@ -92,7 +93,7 @@ func (m crdManager) removeDefinitions(ctx context.Context, purge bool, report fu
 	if err != nil {
 		return err
 	}
-	user, err := sweeper{m.api, report}.mcsUser(ctx)
+	user, err := sweep.New(m.api.Client, report).MCSUser(ctx)
 	if err != nil {
 		return err
 	}

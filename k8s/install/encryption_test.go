@@ -6,12 +6,13 @@ import (
 	"testing"
 
 	"causeway/identity"
+	"causeway/k8s/install/internal/kubetest"
 	"causeway/k8s/install/options"
 )
 
 func TestPluginsThatCannotBeEncrypted(t *testing.T) {
 	with := func(name, container string) *Cluster {
-		return clusterOf(t, map[string]string{"daemonsets": yamlDaemon(name, container)})
+		return clusterOf(t, map[string]string{"daemonsets": kubetest.DaemonSets(name, container)})
 	}
 	for want, c := range map[string]*Cluster{
 		"":                   with("aws-node", "args: [--enable-network-policy=true]"),

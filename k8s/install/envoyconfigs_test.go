@@ -15,6 +15,7 @@ import (
 	"causeway/internal/dev/testenv"
 	"causeway/k8s/install/internal/crds"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/internal/kubetest"
 	"causeway/k8s/install/options"
 	"causeway/lb/gateway/envoyconfig"
 )
@@ -28,7 +29,7 @@ func TestEnvoyWarnings(t *testing.T) {
 		want            string
 	}{
 		{objects: "[]"},
-		{objects: forbidden},
+		{objects: kubetest.Forbidden},
 		{objects: ciliums},
 		{objects: ours, chained: true},
 		{objects: ciliums, chained: true, plugin: "cilium"},

@@ -8,6 +8,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"causeway/k8s/install/internal/jsontree"
+	"causeway/k8s/install/internal/kubetest"
 	"causeway/k8s/install/internal/naming"
 	"causeway/k8s/install/internal/sample"
 	"causeway/k8s/install/options"
@@ -74,7 +75,7 @@ func TestSetupJobAcceptsWhatHelmPasses(t *testing.T) {
 		if err == nil {
 			err = r.Check()
 		}
-		if got := jsontree.Text(decoded[any](t, storedOf(t, r.Options))); err != nil || !strings.Contains(got, want) {
+		if got := jsontree.Text(kubetest.Decoded[any](t, storedOf(t, r.Options))); err != nil || !strings.Contains(got, want) {
 			t.Errorf("%s: error %v, or no %s in %s", values, err, want, got)
 		}
 		if strings.Contains(jsontree.Text(objects), "hunter2") {

@@ -9,6 +9,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"causeway/internal/version"
+	"causeway/k8s/install/internal/kubetest"
 	"causeway/k8s/install/options"
 	"causeway/k8s/install/progress"
 )
@@ -41,7 +42,7 @@ func TestOnlyTheImagesOwnFailureCounts(t *testing.T) {
 }
 
 func TestUpgradeContinuesIfNoPodCanCheckItsImage(t *testing.T) {
-	cluster := clusterOf(t, map[string]string{"pods": forbidden})
+	cluster := clusterOf(t, map[string]string{"pods": kubetest.Forbidden})
 	has := options.Options{ClusterName: "east", Namespace: DefaultNamespace, Image: "causeway:old"}
 	has.SetDefaults()
 	wanted := has

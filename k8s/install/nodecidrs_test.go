@@ -15,6 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"causeway/internal/dev/testenv"
+	"causeway/k8s/install/internal/kubetest"
 	"causeway/k8s/install/internal/podnetwork"
 	"causeway/k8s/install/internal/sample"
 	"causeway/k8s/install/options"
@@ -30,7 +31,7 @@ func TestInvalidNodeCIDROptions(t *testing.T) {
 		"{mode: cni, podCIDRs: ['fd00::/104'], nodeCIDRs: {allocate: true}}":                  "ipv6 64: must be from 104 to 125",
 		"{mode: cni, podCIDRs: [10.1.0.0/16], nodeCIDRs: {allocate: true, maskSizeIPv4: 30}}": "from 16 to 29",
 	} {
-		if err := new(decoded[options.Options](t, given)).Check(); !strings.Contains(fmt.Sprint(err), want) {
+		if err := new(kubetest.Decoded[options.Options](t, given)).Check(); !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("%s: got %v, want %q", given, err, want)
 		}
 	}

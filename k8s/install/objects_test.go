@@ -27,6 +27,7 @@ import (
 	"causeway/k8s/etcdkeeper/plan"
 	"causeway/k8s/install/internal/chart"
 	"causeway/k8s/install/internal/jsontree"
+	"causeway/k8s/install/internal/kubetest"
 	"causeway/k8s/install/internal/naming"
 	"causeway/k8s/install/internal/sample"
 	"causeway/k8s/install/options"
@@ -49,7 +50,7 @@ func objectOf[T any](t *testing.T, o options.Options, kind, name string) *T {
 
 	for _, e := range all {
 		if e.GetKind() == kind && e.GetName() == name {
-			return new(decoded[T](t, jsontree.Text(e.Object)))
+			return new(kubetest.Decoded[T](t, jsontree.Text(e.Object)))
 		}
 	}
 	t.Fatalf("there is no %s %s", kind, name)
@@ -65,7 +66,7 @@ func podOf(t *testing.T, o options.Options, component string) corev1.PodTemplate
 	}
 
 	for _, object := range workloads {
-		workload := decoded[struct {
+		workload := kubetest.Decoded[struct {
 			Spec struct{ Template corev1.PodTemplateSpec }
 		}](t, jsontree.Text(object))
 		if workload.Spec.Template.Labels[naming.LabelComponent] == component {

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"causeway/k8s/install/internal/jsontree"
+	"causeway/k8s/install/internal/kubetest"
 	"causeway/k8s/install/internal/sample"
 	"causeway/k8s/install/options"
 	"causeway/k8s/settings"
@@ -23,7 +24,7 @@ func TestPolicyModeIsReported(t *testing.T) {
 		"audit":      {"policy-audit-mode: 'true'", "", "default with audit", nil},
 		"weaker":     {always, "default", "but Cilium's is always", nil},
 		"stricter":   {"", "always", "between clusters is denied", nil},
-		"unreadable": {always, "", "unreadable", map[string]string{"cilium-config": forbidden}},
+		"unreadable": {always, "", "unreadable", map[string]string{"cilium-config": kubetest.Forbidden}},
 		"per node": {"", "", "CiliumNodeConfig", map[string]string{
 			"ciliumnodeconfigs": "[{metadata: {name: edge}, spec: {defaults: {" + always + "}}}]",
 		}},

@@ -1,59 +1,22 @@
 package install
 
 import (
-	"cmp"
-	"net/http"
-	"net/http/httptest"
-	"path"
 	"strings"
 	"testing"
 
 	"helm.sh/helm/v3/pkg/chartutil"
-	"k8s.io/client-go/rest"
-	"sigs.k8s.io/yaml"
 
+	"causeway/k8s/install/internal/kubetest"
 	"causeway/k8s/install/internal/sample"
 	"causeway/k8s/install/options"
 	"causeway/k8s/install/progress"
 	"causeway/k8s/newnodes"
 )
 
-// forbidden makes clusterOf respond with status 403.
-const forbidden = "forbidden"
-
-// clusterOf serves YAML by the last element of a path: a list's items, or an object.
+// clusterOf returns a client of [kubetest.Serve].
 func clusterOf(t *testing.T, objects map[string]string) *Cluster {
 	t.Helper()
-	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		name := path.Base(r.URL.Path)
-		text := cmp.Or(objects[name], map[string]string{"nodes": "[]", "daemonsets": "[]"}[name])
-		if text == "" {
-			http.NotFound(w, r)
-			return
-		}
-		if text == forbidden {
-			w.WriteHeader(http.StatusForbidden)
-			return
-		}
-		if name == "log" {
-			w.Write([]byte(text))
-			return
-		}
-		if text[0] == '[' {
-			text = "{apiVersion: v1, kind: ThingList, items: " + text + "}"
-		}
-		body, err := yaml.YAMLToJSON([]byte(text))
-		if err != nil {
-			t.Error(err)
-		}
-		w.Header().Set("Content-Type", "application/json")
-		if strings.Contains(text, "kind: Status") {
-			w.WriteHeader(http.StatusUnprocessableEntity)
-		}
-		w.Write(body)
-	}))
-	t.Cleanup(server.Close)
-	c, err := Open(&rest.Config{Host: server.URL})
+	c, err := Open(kubetest.Serve(t, objects))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -75,9 +38,9 @@ func TestPreflightFindsPortConflicts(t *testing.T) {
 		want    string
 	}{
 		"no plugin":          {nil, 0, ""},
-		"narrow RBAC":        {objects{"ippools": forbidden, "felixconfigurations": forbidden, "daemonsets": forbidden}, 0, ""},
-		"hidden ConfigMap":   {objects{"daemonsets": daemon("kube-flannel-ds", ""), "cfg": forbidden}, 0, ""},
-		"hidden IPPools":     {objects{"ippools": forbidden, "nodes": "[{metadata: {name: a, annotations: {projectcalico.org/IPv4VXLANTunnelAddr: 10.0.0.1}}}]"}, 0, "Node a"},
+		"narrow RBAC":        {objects{"ippools": kubetest.Forbidden, "felixconfigurations": kubetest.Forbidden, "daemonsets": kubetest.Forbidden}, 0, ""},
+		"hidden ConfigMap":   {objects{"daemonsets": daemon("kube-flannel-ds", ""), "cfg": kubetest.Forbidden}, 0, ""},
+		"hidden IPPools":     {objects{"ippools": kubetest.Forbidden, "nodes": "[{metadata: {name: a, annotations: {projectcalico.org/IPv4VXLANTunnelAddr: 10.0.0.1}}}]"}, 0, "Node a"},
 		"Calico VXLAN":       {objects{"ippools": pool}, 0, "4789 is used by Calico's VXLAN (IPPool pool)"},
 		"Causeway moved":     {objects{"ippools": pool}, 4799, ""},
 		"Calico moved":       {objects{"ippools": pool, "felixconfigurations": moved}, 0, ""},

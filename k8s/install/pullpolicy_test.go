@@ -8,6 +8,7 @@ import (
 
 	"causeway/k8s/install/internal/chart"
 	"causeway/k8s/install/internal/jsontree"
+	"causeway/k8s/install/internal/kubetest"
 	"causeway/k8s/install/internal/podstatus"
 	"causeway/k8s/install/internal/sample"
 )
@@ -50,7 +51,7 @@ func TestNodesNeverPullTheDefaultImage(t *testing.T) {
 }
 
 func TestMissingDefaultImageNamesTheFlag(t *testing.T) {
-	pods := decoded[[]corev1.Pod](t, `[{status: {containerStatuses: [{state: {waiting: {reason: ErrImageNeverPull}}}]}}]`)
+	pods := kubetest.Decoded[[]corev1.Pod](t, `[{status: {containerStatuses: [{state: {waiting: {reason: ErrImageNeverPull}}}]}}]`)
 	if got := podstatus.Reasons(pods, nil); !strings.Contains(got, "--image") {
 		t.Errorf("got %q, want a reason that names --image", got)
 	}

@@ -18,6 +18,7 @@ import (
 	"causeway/k8s/install/internal/chart"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/naming"
+	"causeway/k8s/install/internal/sweep"
 	"causeway/k8s/install/options"
 	"causeway/k8s/install/progress"
 )
@@ -54,14 +55,14 @@ func (c *Cluster) Remove(ctx context.Context, o *options.Options, purge bool, re
 	}
 	r := &removal{
 		c: c, o: o, purge: purge, report: report, namespace: all[0], options: all[1], objects: all[2:],
-		sweep: sweeper{c.api, report},
+		sweep: sweep.New(c.api.Client, report),
 		nodes: &nodeCleaner{api: c.api, rollouts: c.rollouts, o: *o, report: report},
 	}
 	slices.Reverse(r.objects)
 	defer r.nodes.releasePods(ctx)()
 	for _, step := range []func(context.Context) error{
 		// A node whose agent never started has the taint, and may fail to be cleaned too.
-		r.prepare, r.stopWriters, r.nodes.removeTaints, r.sweep.removeMirrors, r.cleanNodes, r.sweep.resetStatuses,
+		r.prepare, r.stopWriters, r.nodes.removeTaints, r.sweep.RemoveMirrors, r.cleanNodes, r.sweep.ResetStatuses,
 		r.removeRetained,
 	} {
 		if err := step(ctx); err != nil {
@@ -78,7 +79,7 @@ type removal struct {
 	o      *options.Options
 	purge  bool
 	report func(progress.Step)
-	sweep  sweeper
+	sweep  sweep.Sweeper
 	nodes  *nodeCleaner
 
 	namespace, options kube.Entry
@@ -194,7 +195,7 @@ func (r *removal) removeRetained(ctx context.Context) (err error) {
 	if err := r.delete(ctx, func(kube.Entry) bool { return true }); err != nil {
 		return err
 	}
-	if err := r.sweep.purgeStrays(ctx, r.o.Namespace); err != nil {
+	if err := r.sweep.PurgeStrays(ctx, r.o.Namespace); err != nil {
 		return err
 	}
 	return r.removeNamespace(ctx)
@@ -206,7 +207,7 @@ func (r *removal) removeNamespace(ctx context.Context) error {
 	if namespace == nil {
 		return err
 	}
-	why, err := r.sweep.whyShared(ctx, namespace)
+	why, err := r.sweep.WhyShared(ctx, namespace)
 	if err != nil {
 		return err
 	}
@@ -217,9 +218,9 @@ func (r *removal) removeNamespace(ctx context.Context) error {
 		last = r.options
 		kept = namespace.Name
 	}
-	err = r.sweep.purgeEvents(ctx, kept, r.nodes.complete)
+	err = r.sweep.PurgeEvents(ctx, kept, r.nodes.complete)
 	if err == nil && kept != "" {
-		err = r.sweep.releaseNamespace(ctx, kept)
+		err = r.sweep.ReleaseNamespace(ctx, kept)
 	}
 	switch {
 	case err != nil || namespace.DeletionTimestamp != nil:
@@ -230,7 +231,7 @@ func (r *removal) removeNamespace(ctx context.Context) error {
 		})
 		err = r.c.markPurged(ctx)
 	default:
-		err = r.sweep.releaseNamespace(ctx, metav1.NamespaceSystem)
+		err = r.sweep.ReleaseNamespace(ctx, metav1.NamespaceSystem)
 	}
 	if err != nil {
 		return err

@@ -11,6 +11,7 @@ import (
 
 	"causeway/internal/version"
 	"causeway/k8s/install/internal/jsontree"
+	"causeway/k8s/install/internal/kubetest"
 	"causeway/k8s/install/internal/naming"
 	"causeway/k8s/install/options"
 )
@@ -30,7 +31,7 @@ func eachSavedConfigMap(t *testing.T, name string, test func(t *testing.T, relea
 		}
 		all := map[string]corev1.ConfigMap{}
 		for document := range strings.SplitSeq(string(text), "\n---\n") {
-			if object := decoded[corev1.ConfigMap](t, document); object.Kind == "ConfigMap" {
+			if object := kubetest.Decoded[corev1.ConfigMap](t, document); object.Kind == "ConfigMap" {
 				all[object.Name] = object
 			}
 		}
@@ -84,10 +85,10 @@ func TestOptionsOfEveryReleaseOpenWhole(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		before := decoded[map[string]any](t, all[OptionsName].Data[options.StoredKey])
+		before := kubetest.Decoded[map[string]any](t, all[OptionsName].Data[options.StoredKey])
 		masquerades := before["masqueradePeers"] == true
 		delete(before, "masqueradePeers")
-		after := decoded[map[string]any](t, stored.Data[options.StoredKey])
+		after := kubetest.Decoded[map[string]any](t, stored.Data[options.StoredKey])
 		wantKept(t, "options", before, after)
 		wantKept(t, "new options", after, before)
 
@@ -103,7 +104,7 @@ func TestOptionsOfEveryReleaseOpenWhole(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := decoded[map[string]any](t, restored.Data[options.StoredKey])["masqueradePeers"] == true; got != masquerades {
+		if got := kubetest.Decoded[map[string]any](t, restored.Data[options.StoredKey])["masqueradePeers"] == true; got != masquerades {
 			t.Errorf("after a rollback, masqueradePeers is %t", got)
 		}
 		if got, want := configOf(t, *o), all[AgentName].Data["agent.yaml"]; version.IsPrevious(release) && got != want {
@@ -132,7 +133,7 @@ func TestValuesOfEveryReleaseOpenWhole(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		wantKept(t, "values", decoded[any](t, string(given)), decoded[any](t, string(values)))
+		wantKept(t, "values", kubetest.Decoded[any](t, string(given)), kubetest.Decoded[any](t, string(values)))
 	})
 }
 
@@ -144,7 +145,7 @@ func TestPodsOfThePreviousChartAreSupported(t *testing.T) {
 
 	checked := 0
 	for document := range strings.SplitSeq(string(text), "\n---\n") {
-		workload := decoded[struct {
+		workload := kubetest.Decoded[struct {
 			Spec struct{ Template corev1.PodTemplateSpec }
 		}](t, document)
 		pod := workload.Spec.Template

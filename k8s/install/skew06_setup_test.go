@@ -11,6 +11,7 @@ import (
 
 	"causeway/internal/dev/testenv"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/internal/kubetest"
 	"causeway/k8s/install/internal/sample"
 	"causeway/k8s/install/options"
 	"causeway/k8s/install/progress"
@@ -30,11 +31,11 @@ func TestSetupNamesWhatAnUpgradeCloses(t *testing.T) {
 	r.startMembers(true, 0, 1, 2)
 	r.recordVoters()
 
-	deny := kube.Entry{Unstructured: &unstructured.Unstructured{Object: decoded[map[string]any](t, `{
+	deny := kube.Entry{Unstructured: &unstructured.Unstructured{Object: kubetest.Decoded[map[string]any](t, `{
 		apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {name: deny, namespace: default},
 		spec: {endpointSelector: {}, ingressDeny: [{fromEntities: [cluster]}]}}`)}}
 	r.must(r.admin.api.Resource(deny).Create(t.Context(), deny.Unstructured, metav1.CreateOptions{}))
-	probed := decoded[corev1.Pod](t, `{metadata: {name: cart, namespace: default},
+	probed := kubetest.Decoded[corev1.Pod](t, `{metadata: {name: cart, namespace: default},
 		spec: {containers: [{name: cart, image: cart, livenessProbe: {tcpSocket: {port: 9000}}}]}}`)
 	r.must(kube.Create(t.Context(), r.admin.api, &probed))
 

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"causeway/identity"
+	"causeway/k8s/install/internal/kubetest"
 	"causeway/k8s/install/internal/podnetwork"
 	"causeway/k8s/install/options"
 )
@@ -17,7 +18,7 @@ func TestEncryptionOfAllNeedsCIDRsWithOnlyPods(t *testing.T) {
 			"status: {addresses: [{type: InternalIP, address: " + ip + "}, {type: InternalIP, address: 10.8.0.3}]}}]"
 	}
 	const subnet = "[{status: {networkContainers: [{subnetAddressSpace: 10.8.0.0/16}]}}]"
-	aws := objects{"nodes": nodes("", "10.0.0.1"), "daemonsets": yamlDaemon("aws-node", ""), "pods": yamlPod("10.8.0.9")}
+	aws := objects{"nodes": nodes("", "10.0.0.1"), "daemonsets": kubetest.DaemonSets("aws-node", ""), "pods": kubetest.Pods("10.8.0.9")}
 	calico := objects{"nodes": nodes("", "10.0.0.1"), "ippools": "[{spec: {cidr: 10.8.0.0/16}}]", "ipamblocks": "[{}]"}
 
 	for name, tc := range map[string]struct {
@@ -66,7 +67,7 @@ func TestEncryptionOfAllNeedsCIDRsWithOnlyPods(t *testing.T) {
 }
 
 func TestUpgradeRejectsPlaintextBeforeAnyChange(t *testing.T) {
-	c := clusterOf(t, map[string]string{"nodes": threeNodes("", false), "daemonsets": yamlDaemon("aws-node", "")})
+	c := clusterOf(t, map[string]string{"nodes": kubetest.ThreeNodes("", false), "daemonsets": kubetest.DaemonSets("aws-node", "")})
 	has := options.Options{
 		ClusterName: "east", Mode: options.ModeChained, RouteByAddress: true, Encryption: identity.EncryptAll,
 		ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("172.20.0.0/16")},

@@ -1,4 +1,4 @@
-package install
+package sweep
 
 import (
 	"context"
@@ -28,11 +28,11 @@ func statusKinds() kinds.List {
 	})
 }
 
-// resetStatuses keeps objects from claiming to be exported, served or enforced.
-func (s sweeper) resetStatuses(ctx context.Context) (failed error) {
+// ResetStatuses keeps objects from claiming to be exported, served or enforced.
+func (s Sweeper) ResetStatuses(ctx context.Context) (failed error) {
 	for _, k := range statusKinds() {
 		reset := 0
-		err := s.each(ctx, query{kind: k}, func(api dynamic.ResourceInterface, o *unstructured.Unstructured) (err error) {
+		err := s.Each(ctx, Query{Kind: k}, func(api dynamic.ResourceInterface, o *unstructured.Unstructured) (err error) {
 			if removeOwnStatus(o) {
 				if _, err = api.UpdateStatus(ctx, o, metav1.UpdateOptions{}); err == nil {
 					reset++

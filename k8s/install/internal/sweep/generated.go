@@ -1,4 +1,6 @@
-package install
+// Package sweep removes what the agents and the controller have written to the Kubernetes API,
+// and what a purge would otherwise leave behind.
+package sweep
 
 import (
 	"context"
@@ -19,28 +21,32 @@ import (
 	"causeway/internal/kinds"
 	"causeway/k8s"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/internal/naming"
 	"causeway/k8s/install/progress"
 	"causeway/k8s/install/rbac"
 	"causeway/k8s/objects"
 	"causeway/lb"
 )
 
-// annotationDerived names a ServiceImport's derived Service. Other implementations
+// AnnotationDerived names a ServiceImport's derived Service. Other implementations
 // set it too, but derive other names.
-const annotationDerived = "multicluster.kubernetes.io/derived-service"
+const AnnotationDerived = "multicluster.kubernetes.io/derived-service"
 
 // writers are the field managers of the agents and the controller.
-var writers = []string{k8s.ManagedBy, AgentName, ControllerName}
+var writers = []string{k8s.ManagedBy, naming.Agent, naming.Controller}
 
-// A sweeper removes what the agents and the controller have written to the API.
+// A Sweeper removes what the agents and the controller have written to the API.
 // They must have stopped, or lost their permissions. All methods can be repeated.
-type sweeper struct {
-	api    *apiClient
+type Sweeper struct {
+	api    *kube.Client
 	report func(progress.Step)
 }
 
-// sweeperRules are the permissions of removeMirrors and resetStatuses.
-func sweeperRules() []rbacv1.PolicyRule {
+// New returns a sweeper that reports what it has changed.
+func New(api *kube.Client, report func(progress.Step)) Sweeper { return Sweeper{api, report} }
+
+// Rules are the permissions of removeMirrors and resetStatuses.
+func Rules() []rbacv1.PolicyRule {
 	rules := []rbacv1.PolicyRule{
 		rbac.Rule(discoveryv1.GroupName, []string{"endpointslices"}, "list", "delete"),
 		rbac.Rule("", []string{"services"}, "list", "delete"),
@@ -55,42 +61,42 @@ func sweeperRules() []rbacv1.PolicyRule {
 	return rules
 }
 
-// removeMirrors deletes the mirrored EndpointSlices, whose addresses kube-proxy and
+// RemoveMirrors deletes the mirrored EndpointSlices, whose addresses kube-proxy and
 // DNS would keep using, the derived Services and ServiceImports, and what the controller
 // has generated for annotations.
-func (s sweeper) removeMirrors(ctx context.Context) error {
+func (s Sweeper) RemoveMirrors(ctx context.Context) error {
 	mirrors := fmt.Sprintf("%s in (%s,%s)", discoveryv1.LabelManagedBy, k8s.ManagedBy, k8s.ExportedBy)
 	return errors.Join(
-		s.deleteAll(ctx, query{kind: kinds.Named("EndpointSlice"), labels: mirrors}, "mirrored EndpointSlices", nil),
-		s.deleteAll(ctx, query{kind: kinds.Named("Service"), labels: v1beta1.LabelServiceName}, "derived Services",
+		s.DeleteAll(ctx, Query{Kind: kinds.Named("EndpointSlice"), Labels: mirrors}, "mirrored EndpointSlices", nil),
+		s.DeleteAll(ctx, Query{Kind: kinds.Named("Service"), Labels: v1beta1.LabelServiceName}, "derived Services",
 			func(o *unstructured.Unstructured) bool {
-				return o.GetName() == derivedName(o, o.GetAnnotations()[lb.AnnotationImport])
+				return o.GetName() == DerivedName(o, o.GetAnnotations()[lb.AnnotationImport])
 			}),
-		s.deleteAll(ctx, query{kind: kinds.Named("EndpointSlice"), labels: objects.HostSlices},
+		s.DeleteAll(ctx, Query{Kind: kinds.Named("EndpointSlice"), Labels: objects.HostSlices},
 			"EndpointSlices of external hosts", nil),
-		s.deleteAll(ctx, query{kind: kinds.Named(v1beta1.ServiceExportKindName), labels: objects.LabelExportedBy},
+		s.DeleteAll(ctx, Query{Kind: kinds.Named(v1beta1.ServiceExportKindName), Labels: objects.LabelExportedBy},
 			"generated ServiceExports", func(o *unstructured.Unstructured) bool { return objects.IsGeneratedExport(o) }),
 		s.removeImports(ctx))
 }
 
-func derivedName(o *unstructured.Unstructured, service string) string {
+func DerivedName(o *unstructured.Unstructured, service string) string {
 	return lb.DerivedName(lb.Name{Namespace: o.GetNamespace(), Name: service}).Name
 }
 
 // removeImports only releases a ServiceImport that somebody else has declared too.
-func (s sweeper) removeImports(ctx context.Context) error {
-	imports := query{kind: kinds.Named(v1beta1.ServiceImportKindName)}
+func (s Sweeper) removeImports(ctx context.Context) error {
+	imports := Query{Kind: kinds.Named(v1beta1.ServiceImportKindName)}
 	served := func(o *unstructured.Unstructured) bool {
-		return o.GetAnnotations()[annotationDerived] == derivedName(o, o.GetName())
+		return o.GetAnnotations()[AnnotationDerived] == DerivedName(o, o.GetName())
 	}
-	if err := s.deleteAll(ctx, imports, "ServiceImports", func(o *unstructured.Unstructured) bool {
+	if err := s.DeleteAll(ctx, imports, "ServiceImports", func(o *unstructured.Unstructured) bool {
 		return served(o) && kube.SpecManagedBy(o, writers...)
 	}); err != nil {
 		return err
 	}
-	return s.each(ctx, imports, func(api dynamic.ResourceInterface, o *unstructured.Unstructured) (err error) {
+	return s.Each(ctx, imports, func(api dynamic.ResourceInterface, o *unstructured.Unstructured) (err error) {
 		if served(o) && o.GetDeletionTimestamp() == nil {
-			unstructured.RemoveNestedField(o.Object, "metadata", "annotations", annotationDerived)
+			unstructured.RemoveNestedField(o.Object, "metadata", "annotations", AnnotationDerived)
 			unstructured.RemoveNestedField(o.Object, "spec", "ips")
 			_, err = api.Update(ctx, o, metav1.UpdateOptions{})
 		}
@@ -98,10 +104,10 @@ func (s sweeper) removeImports(ctx context.Context) error {
 	})
 }
 
-// A query selects objects of a kind, by default in all namespaces.
-type query struct {
-	kind              kinds.Kind
-	namespace, labels string
+// A Query selects objects of a kind, by default in all namespaces.
+type Query struct {
+	Kind              kinds.Kind
+	namespace, Labels string
 }
 
 // v1Kind describes a resource such as "jobs.batch" that package kinds lacks.
@@ -110,31 +116,31 @@ func v1Kind(name string) kinds.Kind {
 	return kinds.Kind{Resource: resource, Group: group, Versions: []string{"v1"}}
 }
 
-type visitor func(dynamic.ResourceInterface, *unstructured.Unstructured) error
+type Visitor func(dynamic.ResourceInterface, *unstructured.Unstructured) error
 
-// each visits objects in the first version that the cluster serves, if any. It
+// Each visits objects in the first version that the cluster serves, if any. It
 // starts over after a conflict or a transient error.
-func (s sweeper) each(ctx context.Context, q query, visit visitor) error {
+func (s Sweeper) Each(ctx context.Context, q Query, visit Visitor) error {
 	again := func(err error) bool {
 		return ctx.Err() == nil && (apierrors.IsConflict(err) || apierrors.IsResourceExpired(err) || kube.Transient(err))
 	}
-	for _, version := range q.kind.Versions {
+	for _, version := range q.Kind.Versions {
 		api := s.api.Dynamic.Resource(schema.GroupVersionResource{
-			Group: q.kind.Group, Version: version, Resource: q.kind.Resource,
+			Group: q.Kind.Group, Version: version, Resource: q.Kind.Resource,
 		})
 		err := retry.OnError(retry.DefaultBackoff, again, func() error { return q.pages(ctx, api, visit) })
 		if err == nil {
 			return ctx.Err() // OnError hides a cancellation.
 		} else if !apierrors.IsNotFound(err) {
-			return fmt.Errorf("the API server %s: clean up %s: %w", s.api.Host, q.kind.Resource, err)
+			return fmt.Errorf("the API server %s: clean up %s: %w", s.api.Host, q.Kind.Resource, err)
 		}
 	}
 	return nil
 }
 
 // pages returns the first error, but one object's does not spare the others.
-func (q query) pages(ctx context.Context, api dynamic.NamespaceableResourceInterface, visit visitor) (first error) {
-	for options := (metav1.ListOptions{LabelSelector: q.labels, Limit: 500}); ; {
+func (q Query) pages(ctx context.Context, api dynamic.NamespaceableResourceInterface, visit Visitor) (first error) {
+	for options := (metav1.ListOptions{LabelSelector: q.Labels, Limit: 500}); ; {
 		page, err := api.Namespace(q.namespace).List(ctx, options)
 		if err != nil {
 			return err
@@ -151,11 +157,11 @@ func (q query) pages(ctx context.Context, api dynamic.NamespaceableResourceInter
 	}
 }
 
-// deleteAll deletes the objects that ours accepts, or all if it is nil, and reports
+// DeleteAll deletes the objects that ours accepts, or all if it is nil, and reports
 // their number. It does not wait for finalizers.
-func (s sweeper) deleteAll(ctx context.Context, q query, what string, ours func(*unstructured.Unstructured) bool) error {
+func (s Sweeper) DeleteAll(ctx context.Context, q Query, what string, ours func(*unstructured.Unstructured) bool) error {
 	deleted := 0
-	err := s.each(ctx, q, func(api dynamic.ResourceInterface, o *unstructured.Unstructured) error {
+	err := s.Each(ctx, q, func(api dynamic.ResourceInterface, o *unstructured.Unstructured) error {
 		if o.GetDeletionTimestamp() != nil || (ours != nil && !ours(o)) {
 			return nil
 		}
@@ -174,8 +180,8 @@ func (s sweeper) deleteAll(ctx context.Context, q query, what string, ours func(
 }
 
 // find names an object that matches, or returns "".
-func (s sweeper) find(ctx context.Context, q query, match func(*unstructured.Unstructured) bool) (name string, err error) {
-	err = s.each(ctx, q, func(_ dynamic.ResourceInterface, o *unstructured.Unstructured) error {
+func (s Sweeper) find(ctx context.Context, q Query, match func(*unstructured.Unstructured) bool) (name string, err error) {
+	err = s.Each(ctx, q, func(_ dynamic.ResourceInterface, o *unstructured.Unstructured) error {
 		if name == "" && o.GetDeletionTimestamp() == nil && match(o) {
 			name = kube.Entry{Unstructured: o}.String()
 		}

@@ -1,4 +1,4 @@
-package install
+package sweep
 
 import (
 	"context"
@@ -12,6 +12,7 @@ import (
 	"sigs.k8s.io/mcs-api/pkg/apis/v1beta1"
 
 	"causeway/internal/kinds"
+	"causeway/k8s/etcdkeeper/plan"
 	"causeway/k8s/install/internal/jsontree"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/naming"
@@ -24,40 +25,40 @@ const (
 	ownLabels  = naming.LabelName + "=causeway," + naming.LabelPartOf + "=causeway"
 )
 
-// purgeStrays deletes the objects that the options do not list, such as those of
+// PurgeStrays deletes the objects that the options do not list, such as those of
 // a failed Helm hook or of "connectivity test --keep".
-func (s sweeper) purgeStrays(ctx context.Context, namespace string) (err error) {
+func (s Sweeper) PurgeStrays(ctx context.Context, namespace string) (err error) {
 	const rbac = ".rbac.authorization.k8s.io"
-	all := []query{
+	all := []Query{
 		{v1Kind("clusterrolebindings" + rbac), "", ownLabels}, {v1Kind("clusterroles" + rbac), "", ownLabels},
-		{v1Kind("certificaterequests.cert-manager.io"), namespace, naming.LabelManagedBy + "=" + ControllerName},
+		{v1Kind("certificaterequests.cert-manager.io"), namespace, naming.LabelManagedBy + "=" + naming.Controller},
 	}
 	for _, name := range []string{
 		"jobs.batch", "rolebindings" + rbac, "roles" + rbac, "serviceaccounts", "configmaps", "secrets",
 	} {
-		all = append(all, query{v1Kind(name), namespace, ownLabels})
+		all = append(all, Query{v1Kind(name), namespace, ownLabels})
 	}
 	for _, q := range all {
-		err = errors.Join(err, s.deleteAll(ctx, q, "remaining "+q.kind.Resource, func(o *unstructured.Unstructured) bool {
-			return strings.HasPrefix(o.GetName(), namePrefix) && o.GetName() != OptionsName
+		err = errors.Join(err, s.DeleteAll(ctx, q, "remaining "+q.Kind.Resource, func(o *unstructured.Unstructured) bool {
+			return strings.HasPrefix(o.GetName(), namePrefix) && o.GetName() != naming.Options
 		}))
 	}
 	const labelRun = "causeway.io/connectivity-test"
 	return errors.Join(err, s.purgeBundles(ctx),
-		s.deleteAll(ctx, query{kind: kinds.Named("Namespace"), labels: labelRun}, "namespaces of connectivity tests",
+		s.DeleteAll(ctx, Query{Kind: kinds.Named("Namespace"), Labels: labelRun}, "namespaces of connectivity tests",
 			func(o *unstructured.Unstructured) bool { return o.GetLabels()[labelRun] == o.GetName() }))
 }
 
 // purgeBundles deletes the CA bundles of TLS inspection, except where a workload
 // refers to one: its pods could not start again.
-func (s sweeper) purgeBundles(ctx context.Context) (failed error) {
+func (s Sweeper) purgeBundles(ctx context.Context) (failed error) {
 	refers := func(o *unstructured.Unstructured) bool {
 		return strings.Contains(jsontree.Text(o.Object["spec"]), `"`+inspection.BundleName+`"`)
 	}
-	bundles := query{kind: kinds.Named("ConfigMap"), labels: "causeway.io/bundle=tls-inspection"}
-	err := s.deleteAll(ctx, bundles, "CA bundles of TLS inspection", func(o *unstructured.Unstructured) bool {
+	bundles := Query{Kind: kinds.Named("ConfigMap"), Labels: "causeway.io/bundle=tls-inspection"}
+	err := s.DeleteAll(ctx, bundles, "CA bundles of TLS inspection", func(o *unstructured.Unstructured) bool {
 		for _, name := range []string{"deployments.apps", "statefulsets.apps", "daemonsets.apps", "cronjobs.batch", "pods"} {
-			user, err := s.find(ctx, query{kind: v1Kind(name), namespace: o.GetNamespace()}, refers)
+			user, err := s.find(ctx, Query{Kind: v1Kind(name), namespace: o.GetNamespace()}, refers)
 			if user != "" {
 				s.report(progress.Step{Object: kube.Entry{Unstructured: o}.String(), Did: progress.Left, Text: user + " uses it"})
 			}
@@ -71,11 +72,11 @@ func (s sweeper) purgeBundles(ctx context.Context) (failed error) {
 	return errors.Join(err, failed)
 }
 
-// purgeEvents deletes the Events from Causeway, and those about its objects. The
+// PurgeEvents deletes the Events from Causeway, and those about its objects. The
 // warnings about nodes stay until all are clean.
-func (s sweeper) purgeEvents(ctx context.Context, namespace string, nodesClean bool) error {
+func (s Sweeper) PurgeEvents(ctx context.Context, namespace string, nodesClean bool) error {
 	derived := regexp.MustCompile(`^derived-[0-9a-f]{16}$`)
-	return s.deleteAll(ctx, query{kind: v1Kind("events")}, "Events", func(o *unstructured.Unstructured) bool {
+	return s.DeleteAll(ctx, Query{Kind: v1Kind("events")}, "Events", func(o *unstructured.Unstructured) bool {
 		e, err := kube.FromEntry[corev1.Event](o)
 		if err != nil || (e.Reason == naming.ReasonNotRemoved && !nodesClean) {
 			return false
@@ -91,13 +92,13 @@ func (s sweeper) purgeEvents(ctx context.Context, namespace string, nodesClean b
 	})
 }
 
-// mcsUser names what still needs the CRDs of MCS-API, or returns "". Causeway's own
+// MCSUser names what still needs the CRDs of MCS-API, or returns "". Causeway's own
 // ServiceImports must have been deleted.
-func (s sweeper) mcsUser(ctx context.Context) (string, error) {
-	user, err := s.find(ctx, query{kind: kinds.Named(v1beta1.ServiceImportKindName)},
+func (s Sweeper) MCSUser(ctx context.Context) (string, error) {
+	user, err := s.find(ctx, Query{Kind: kinds.Named(v1beta1.ServiceImportKindName)},
 		func(*unstructured.Unstructured) bool { return true })
 	if user == "" && err == nil {
-		user, err = s.find(ctx, query{kind: kinds.Named(v1beta1.ServiceExportKindName)},
+		user, err = s.find(ctx, Query{Kind: kinds.Named(v1beta1.ServiceExportKindName)},
 			func(o *unstructured.Unstructured) bool { _, others := statusManagers(o); return others })
 	}
 	if user != "" || err != nil {
@@ -105,15 +106,15 @@ func (s sweeper) mcsUser(ctx context.Context) (string, error) {
 	}
 	// With this option, a new CoreDNS pod does not become ready without them.
 	option := regexp.MustCompile(`(?m)^\s*multicluster\s`)
-	return s.find(ctx, query{kind: kinds.Named("ConfigMap"), namespace: "kube-system"},
+	return s.find(ctx, Query{Kind: kinds.Named("ConfigMap"), namespace: "kube-system"},
 		func(o *unstructured.Unstructured) bool {
 			corefile, _, _ := unstructured.NestedString(o.Object, "data", "Corefile")
 			return option.MatchString(corefile)
 		})
 }
 
-// whyShared says why a purge must keep the installation's namespace, or returns "".
-func (s sweeper) whyShared(ctx context.Context, namespace *corev1.Namespace) (string, error) {
+// WhyShared says why a purge must keep the installation's namespace, or returns "".
+func (s Sweeper) WhyShared(ctx context.Context, namespace *corev1.Namespace) (string, error) {
 	// The API server adds this label in the name of whoever creates a namespace.
 	for _, creator := range managersOf(namespace, "f:metadata", "f:labels", "f:"+corev1.LabelMetadataName) {
 		if creator != kube.FieldManager && creator != "helm" {
@@ -121,7 +122,7 @@ func (s sweeper) whyShared(ctx context.Context, namespace *corev1.Namespace) (st
 		}
 	}
 	for _, name := range []string{"deployments.apps", "statefulsets.apps", "cronjobs.batch", "pods", "persistentvolumeclaims"} {
-		other, err := s.find(ctx, query{v1Kind(name), namespace.Name, naming.LabelName + "!=causeway"},
+		other, err := s.find(ctx, Query{v1Kind(name), namespace.Name, naming.LabelName + "!=causeway"},
 			func(o *unstructured.Unstructured) bool { return !slices.Contains(claimNames(), o.GetName()) })
 		if other != "" || err != nil {
 			return "it contains " + other, err
@@ -130,9 +131,9 @@ func (s sweeper) whyShared(ctx context.Context, namespace *corev1.Namespace) (st
 	return "", nil
 }
 
-// releaseNamespace removes the labels and annotations that the CLI has applied.
-func (s sweeper) releaseNamespace(ctx context.Context, name string) error {
-	has, err := kube.Find[corev1.Namespace](ctx, s.api.Client, "", name)
+// ReleaseNamespace removes the labels and annotations that the CLI has applied.
+func (s Sweeper) ReleaseNamespace(ctx context.Context, name string) error {
+	has, err := kube.Find[corev1.Namespace](ctx, s.api, "", name)
 	if has == nil || !slices.Contains(managersOf(has, "f:metadata"), kube.FieldManager) {
 		return err
 	}
@@ -142,4 +143,11 @@ func (s sweeper) releaseNamespace(ctx context.Context, name string) error {
 		return s.api.Explain(e, err)
 	}
 	return nil
+}
+
+func claimNames() (names []string) {
+	for i := range plan.MaxSlots {
+		names = append(names, plan.ClaimName(i))
+	}
+	return names
 }

@@ -1,4 +1,4 @@
-package install
+package sweep
 
 import (
 	"testing"
@@ -6,6 +6,8 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
 	"causeway/k8s/install/internal/jsontree"
+	"causeway/k8s/install/internal/kubetest"
+	"causeway/k8s/install/internal/naming"
 )
 
 func TestUninstallKeepsOtherControllersStatus(t *testing.T) {
@@ -14,10 +16,10 @@ func TestUninstallKeepsOtherControllersStatus(t *testing.T) {
 	}
 	const address = "{loadBalancer: {ingress: [{ip: 192.0.2.1}]}}"
 	for name, tc := range map[string]struct{ managers, status, want string }{
-		"our Ingress":     {manages(ControllerName, "'f:loadBalancer': {}"), address, "null"},
+		"our Ingress":     {manages(naming.Controller, "'f:loadBalancer': {}"), address, "null"},
 		"another Ingress": {manages("traefik", "'f:loadBalancer': {}"), address, address},
 		"shared route": {
-			manages(ControllerName, "'f:parents': {}"),
+			manages(naming.Controller, "'f:parents': {}"),
 			"{parents: [{controllerName: causeway.io/gateway-controller}, {controllerName: other}]}",
 			"{parents: [{controllerName: other}]}",
 		},
@@ -27,17 +29,17 @@ func TestUninstallKeepsOtherControllersStatus(t *testing.T) {
 			"{conditions: [{type: Ready}, {type: Valid}]}", "{conditions: [{type: Valid}]}",
 		},
 		"our policy": {
-			manages(AgentName, "'f:conditions': {}"), "{conditions: [{type: Valid}, {type: shared.causeway.io/a}]}", "null",
+			manages(naming.Agent, "'f:conditions': {}"), "{conditions: [{type: Valid}, {type: shared.causeway.io/a}]}", "null",
 		},
 		"Cilium's policy": {
-			manages(AgentName, "'f:conditions': {}"),
+			manages(naming.Agent, "'f:conditions': {}"),
 			"{conditions: [{type: causeway.io/Valid, status: 'True'}, {type: Valid}]}", "{conditions: [{type: Valid}]}",
 		},
 	} {
-		o := &unstructured.Unstructured{Object: decoded[map[string]any](t,
+		o := &unstructured.Unstructured{Object: kubetest.Decoded[map[string]any](t,
 			"{metadata: {managedFields: ["+tc.managers+"]}, status: "+tc.status+"}")}
 		changed := removeOwnStatus(o)
-		if got := jsontree.Text(o.Object["status"]); got != jsontree.Text(decoded[any](t, tc.want)) || changed != (tc.status != tc.want) {
+		if got := jsontree.Text(o.Object["status"]); got != jsontree.Text(kubetest.Decoded[any](t, tc.want)) || changed != (tc.status != tc.want) {
 			t.Errorf("%s: got %s (changed: %t), want %s", name, got, changed, tc.want)
 		}
 	}
