@@ -121,17 +121,6 @@ func TestAdapt(t *testing.T) {
 	}
 }
 
-func TestServiceCIDRsFromARejection(t *testing.T) {
-	const rejection = `{apiVersion: v1, kind: Status, status: Failure, code: 422, reason: Invalid, message: 'Service "causeway-x" is invalid: spec.clusterIPs: ` +
-		`Invalid value: []string{"192.0.2.1"}: failed to allocate IP 192.0.2.1: the provided IP (192.0.2.1) is not in the valid range. The range of valid IPs is 172.20.0.0/16'}`
-	var o options.Options
-	err := clusterOf(t,
-		map[string]string{"kubernetes": kubetest.Forbidden, "services": rejection}).detector.detectServiceCIDRs(t.Context(), &o)
-	if got := fmt.Sprint(o.ServiceCIDRs); err != nil || got != "[172.20.0.0/16]" {
-		t.Errorf("got %s, %v", got, err)
-	}
-}
-
 func TestUnsupportedPlatforms(t *testing.T) {
 	good := kubetest.Node("good", "pool: new", "", "6.1.150-1.amzn2023.x86_64")
 	old := kubetest.Node("old", "", "", "5.15.0-1092-azure")

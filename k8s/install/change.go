@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"causeway/k8s/install/internal/detect"
 	"causeway/k8s/install/internal/naming"
 	"causeway/k8s/install/options"
 )
@@ -24,7 +25,7 @@ import (
 // Plan completes o with defaults and with settings detected in the cluster. It
 // rejects an unsupported platform, and changes to fixed options. has holds the
 // installed options, or is nil. The findings are valid even with an error.
-func (c *Cluster) Plan(ctx context.Context, has, o *options.Options, p options.Planning) (f Findings, err error) {
+func (c *Cluster) Plan(ctx context.Context, has, o *options.Options, p options.Planning) (f detect.Findings, err error) {
 	var warnings []string
 	listed := o.Etcd.Nodes
 	chosen := p.KeepMembers || choosesMembers(o, has)
@@ -50,7 +51,7 @@ func (c *Cluster) Plan(ctx context.Context, has, o *options.Options, p options.P
 		// Values that no longer set a port get the one that a new release would.
 		unset := (has.VXLANPort != 0 && o.VXLANPort == 0) || (len(has.Ports.WireGuard) > 0 && len(o.Ports.WireGuard) == 0)
 		if err == nil && unset && o.Release != "" && o.Mode == options.ModeChained {
-			err = c.adaptPorts(ctx, o, &f)
+			err = c.detector.AdaptPorts(ctx, o, &f)
 		}
 	} else {
 		if !p.SkipChecks {
@@ -67,13 +68,13 @@ func (c *Cluster) Plan(ctx context.Context, has, o *options.Options, p options.P
 	}
 	o.SetDefaults()
 	o.GrowsStore = o.Etcd.Members == 1 && !chosen
-	f.Warnings = append(f.Warnings, c.detector.awsWarnings(ctx, *o)...)
-	f.Warnings = append(f.Warnings, c.detector.envoyWarnings(ctx, *o)...)
-	if err := c.detector.describePolicyMode(ctx, *o, &f); err != nil {
+	f.Warnings = append(f.Warnings, c.detector.AWSWarnings(ctx, *o)...)
+	f.Warnings = append(f.Warnings, c.detector.EnvoyWarnings(ctx, *o)...)
+	if err := c.detector.DescribePolicyMode(ctx, *o, &f); err != nil {
 		return f, err
 	}
-	f.Warnings = append(f.Warnings, c.detector.apiServerWarnings(ctx, *o)...)
-	f.Warnings = append(f.Warnings, c.detector.webhookWarnings(ctx, *o)...)
+	f.Warnings = append(f.Warnings, c.detector.APIServerWarnings(ctx, *o)...)
+	f.Warnings = append(f.Warnings, c.detector.WebhookWarnings(ctx, *o)...)
 	if o.Release != "" {
 		o.Etcd.Nodes = listed // The chart is rendered already. The controller remembers a choice.
 		// Default directories that have worked so far are not questioned.
@@ -83,10 +84,10 @@ func (c *Cluster) Plan(ctx context.Context, has, o *options.Options, p options.P
 		err = c.Detect(ctx, o)
 	}
 	if err == nil && !p.SkipChecks {
-		err = c.detector.checkCIDRs(ctx, has, *o, &f)
+		err = c.detector.CheckCIDRs(ctx, has, *o, &f)
 	}
 	if err == nil {
-		err = c.detector.planUnknownPods(ctx, o, p.SkipChecks, &f)
+		err = c.detector.PlanUnknownPods(ctx, o, p.SkipChecks, &f)
 	}
 	// Do not ask for settings that are missing only because the mode is wrong.
 	if has == nil && !p.SkipChecks && (err != nil || len(o.PodCIDRs) == 0) {
@@ -106,11 +107,11 @@ func (c *Cluster) Plan(ctx context.Context, has, o *options.Options, p options.P
 // detectForChart is Detect for a release. The pods' specs are rendered already,
 // so it can only check the settings that they contain.
 func (c *Cluster) detectForChart(ctx context.Context, o *options.Options, check bool) error {
-	if err := c.detector.detectCIDRs(ctx, o); err != nil || !check {
+	if err := c.detector.CIDRs(ctx, o); err != nil || !check {
 		return err
 	}
 	found := *o
-	if err := c.detector.detectCNIDirs(ctx, &found); err != nil {
+	if err := c.detector.CNIDirs(ctx, &found); err != nil {
 		return err
 	}
 	if found.CNI.BinDir == o.CNI.BinDir && found.CNI.ConfDir == o.CNI.ConfDir {

@@ -19,6 +19,7 @@ import (
 
 	"causeway/internal/problem"
 	"causeway/k8s/install/internal/chart"
+	"causeway/k8s/install/internal/detect"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/sample"
 	"causeway/k8s/install/options"
@@ -72,10 +73,10 @@ func TestChartIsTheInstallation(t *testing.T) {
 			o.Namespace = "mesh"
 			o.Encryption = "off"
 			o.Image = "registry.example.com/c@sha256:0"
-			o.Masquerade.Exclude, _ = prefixes([]string{"192.0.2.0/24", "2001:db8::/32"})
+			o.Masquerade.Exclude, _ = detect.ParsePrefixes([]string{"192.0.2.0/24", "2001:db8::/32"})
 			o.Masquerade.BPF = true
 		},
-		"IPv6 too": func(o *options.Options) { o.PodCIDRs, _ = prefixes([]string{"10.1.0.0/16", "fd00:1::/48"}) },
+		"IPv6 too": func(o *options.Options) { o.PodCIDRs, _ = detect.ParsePrefixes([]string{"10.1.0.0/16", "fd00:1::/48"}) },
 		"of a distribution": func(o *options.Options) {
 			o.CNI.BinDir = "/home/kubernetes/bin"
 			o.CNI.ConfDir = "/var/lib/rancher/k3s/agent/etc/cni/net.d"
@@ -215,8 +216,8 @@ func TestChartIsTheInstallation(t *testing.T) {
 			o.AliasPodIPs = true
 			o.Standby = true
 			o.ExclusivePodCIDRs = true
-			o.ExternalBackendCIDRs, _ = prefixes([]string{"192.0.2.0/24", "2001:db8::/64"})
-			o.Aliases, _ = prefixes([]string{"10.192.0.0/12"})
+			o.ExternalBackendCIDRs, _ = detect.ParsePrefixes([]string{"192.0.2.0/24", "2001:db8::/64"})
+			o.Aliases, _ = detect.ParsePrefixes([]string{"10.192.0.0/12"})
 			o.Flows.Export.OTLP = options.FlowOTLP{Endpoint: "192.0.2.7:4317", Insecure: true}
 		},
 		"workloads":        sample.WithWorkloads,

@@ -13,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/version"
 
 	"causeway/k8s/install/internal/chart"
+	"causeway/k8s/install/internal/detect"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/podnetwork"
 	"causeway/k8s/install/options"
@@ -29,7 +30,7 @@ const defaultClass = "storageclass.kubernetes.io/is-default-class"
 // preflight checks whether options can work in a cluster, before it is changed.
 type preflight struct {
 	api      *apiClient
-	detector detector
+	detector detect.Detector
 	// installed returns the installed options, or ErrNotInstalled.
 	installed func(ctx context.Context, namespace string) (*options.Options, error)
 }

@@ -19,6 +19,7 @@ import (
 	"causeway/internal/cilium"
 	"causeway/internal/kinds"
 	"causeway/k8s"
+	"causeway/k8s/install/internal/detect"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/sweep"
 	"causeway/k8s/install/options"
@@ -28,8 +29,8 @@ import (
 )
 
 // checkCiliumMCS accepts Cilium's MCS-API only in standby, where agents yield to it.
-func (pf preflight) checkCiliumMCS(ctx context.Context, o options.Options, a *ciliumAgents) error {
-	if !watch.CiliumEnables(cilium.MCSKey, a.config, corev1.PodSpec{}) {
+func (pf preflight) checkCiliumMCS(ctx context.Context, o options.Options, a *detect.CiliumAgents) error {
+	if !watch.CiliumEnables(cilium.MCSKey, a.Config, corev1.PodSpec{}) {
 		return nil
 	}
 	if !o.Standby {
@@ -77,12 +78,12 @@ type CiliumImport struct {
 // ReadCiliumOperator returns an empty state for a cluster without Cilium.
 func ReadCiliumOperator(ctx context.Context, c *Cluster) (*CiliumOperator, error) {
 	m := &CiliumOperator{api: c.api}
-	found, err := c.detector.findCilium(ctx)
+	found, err := c.detector.FindCilium(ctx)
 	if found == nil {
 		return m, err
 	}
 
-	m.HasMCS = watch.CiliumEnables(cilium.MCSKey, found.config, corev1.PodSpec{})
+	m.HasMCS = watch.CiliumEnables(cilium.MCSKey, found.Config, corev1.PodSpec{})
 	err = errors.Join(m.readOperator(ctx, found), m.readImports(ctx))
 	if err != nil && (m.HasMCS || !apierrors.IsForbidden(err)) {
 		return nil, fmt.Errorf("reading Cilium's operator and ServiceImports: %w", err)
@@ -91,7 +92,7 @@ func ReadCiliumOperator(ctx context.Context, c *Cluster) (*CiliumOperator, error
 }
 
 // readOperator reads pods, because one may outlast a change of the Deployment.
-func (m *CiliumOperator) readOperator(ctx context.Context, a *ciliumAgents) error {
+func (m *CiliumOperator) readOperator(ctx context.Context, a *detect.CiliumAgents) error {
 	pods, err := kube.List[corev1.Pod](ctx, m.api, a.Namespace, metav1.ListOptions{
 		LabelSelector: "io.cilium/app=operator", FieldSelector: "status.phase!=Failed,status.phase!=Succeeded",
 	})
@@ -100,7 +101,7 @@ func (m *CiliumOperator) readOperator(ctx context.Context, a *ciliumAgents) erro
 	}
 
 	for _, key := range []string{cilium.MCSKey, cilium.SyncKey} {
-		if slices.ContainsFunc(pods, func(pod corev1.Pod) bool { return watch.CiliumEnables(key, a.config, pod.Spec) }) {
+		if slices.ContainsFunc(pods, func(pod corev1.Pod) bool { return watch.CiliumEnables(key, a.Config, pod.Spec) }) {
 			m.Running = append(m.Running, key)
 		}
 	}

@@ -49,7 +49,7 @@ func cleanNodes(ctx context.Context, c *Cluster, o options.Options, purge bool, 
 	return c.unlessInstalled(ctx, report, func() error {
 		if o.Mode == "" {
 			o.Mode = options.ModeCNI // --if-other recognizes a chained node.
-			if err := c.detector.detectCNIDirs(ctx, &o); err != nil {
+			if err := c.detector.CNIDirs(ctx, &o); err != nil {
 				return err
 			}
 		}

@@ -4,13 +4,14 @@ import (
 	"k8s.io/client-go/rest"
 
 	"causeway/k8s/install/internal/clustername"
+	"causeway/k8s/install/internal/detect"
 	"causeway/k8s/install/internal/kube"
 )
 
 // Cluster is a client for a Kubernetes cluster's API server.
 type Cluster struct {
 	api       *apiClient
-	detector  detector
+	detector  detect.Detector
 	preflight *preflight // a pointer keeps Cluster comparable
 	crds      crdManager
 	rollouts  rolloutWaiter
@@ -24,7 +25,7 @@ func Open(cfg *rest.Config) (*Cluster, error) {
 	}
 
 	api := &apiClient{client}
-	det := detector{api}
+	det := detect.New(client)
 	return &Cluster{
 		api: api, detector: det, preflight: &preflight{api, det, api.installed}, crds: crdManager{api, det},
 		rollouts: rolloutWaiter{api},

@@ -17,6 +17,7 @@ import (
 	"sigs.k8s.io/mcs-api/config/crd"
 
 	"causeway/k8s/install/internal/crds"
+	"causeway/k8s/install/internal/detect"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/sweep"
 	"causeway/k8s/install/progress"
@@ -27,7 +28,7 @@ import (
 // software, which may own them.
 type crdManager struct {
 	api      *apiClient
-	detector detector
+	detector detect.Detector
 }
 
 // definitions returns [CRDs] as separate entries.
@@ -201,3 +202,19 @@ func newer(a, b *unstructured.Unstructured) bool {
 // and ServiceImport, Cilium's policy and Envoy kinds, and the resources that relay
 // agent connections through the API server.
 func CRDs() []byte { return crds.All() }
+
+// withoutCiliumCRDs removes the cilium.io CRDs if the cluster runs Cilium. Its
+// operator owns them, even those that it has not created.
+func (m crdManager) withoutCiliumCRDs(ctx context.Context, all []kube.Entry, report func(progress.Step)) ([]kube.Entry, error) {
+	found, err := m.detector.FindCilium(ctx)
+	if found == nil {
+		return all, err
+	}
+	return slices.DeleteFunc(all, func(e kube.Entry) bool {
+		theirs := strings.HasSuffix(e.GetName(), ciliumSuffix)
+		if theirs {
+			report(progress.Step{Object: e.String(), Did: progress.Left, Text: "managed by Cilium"})
+		}
+		return theirs
+	}), nil
+}

@@ -22,6 +22,7 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/internal/dev/testenv"
 	"causeway/k8s"
+	"causeway/k8s/install/internal/detect"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/sample"
 	"causeway/k8s/install/progress"
@@ -180,7 +181,7 @@ func testAbsentCRDs(t *testing.T, cp *controlPlane, c *testClient) {
 		start := time.Now()
 		for _, e := range all {
 			resource, _, _ := strings.Cut(e.GetName(), ".")
-			if resource == "controllercommands" || slices.Contains(envoyResources, resource) { // Agents watch the latter only beside Cilium.
+			if resource == "controllercommands" || slices.Contains(detect.EnvoyResources, resource) { // Agents watch the latter only beside Cilium.
 				continue
 			}
 			testenv.Within(t, 2*time.Minute, "a watch of "+resource,

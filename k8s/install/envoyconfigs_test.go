@@ -15,37 +15,8 @@ import (
 	"causeway/internal/dev/testenv"
 	"causeway/k8s/install/internal/crds"
 	"causeway/k8s/install/internal/kube"
-	"causeway/k8s/install/internal/kubetest"
-	"causeway/k8s/install/options"
 	"causeway/lb/gateway/envoyconfig"
 )
-
-func TestEnvoyWarnings(t *testing.T) {
-	const ciliums = "[{apiVersion: cilium.io/v2, kind: CiliumEnvoyConfig, metadata: {name: login}}]"
-	const ours = "[{apiVersion: cilium.io/v2, kind: CiliumEnvoyConfig, metadata: {name: login}, status: {}}]"
-	for _, c := range []struct {
-		objects, plugin string
-		chained         bool
-		want            string
-	}{
-		{objects: "[]"},
-		{objects: kubetest.Forbidden},
-		{objects: ciliums},
-		{objects: ours, chained: true},
-		{objects: ciliums, chained: true, plugin: "cilium"},
-		{objects: ciliums, chained: true, plugin: "kindnet", want: "Cilium was not found"},
-	} {
-		var o options.Options
-		if c.chained {
-			o.Mode = options.ModeChained
-		}
-		cluster := ciliumCluster(t, c.plugin, "", "", map[string]string{"ciliumenvoyconfigs": c.objects})
-		got := strings.Join(cluster.detector.envoyWarnings(t.Context(), o), "\n")
-		if (got == "") != (c.want == "") || !strings.Contains(got, c.want) {
-			t.Errorf("%+v: got %q", c, got)
-		}
-	}
-}
 
 // The controller takes an object without a status for one of Cilium's CRD.
 func TestEnvoyCRDsKeepTyposAndStartPending(t *testing.T) {

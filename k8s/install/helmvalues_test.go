@@ -7,6 +7,7 @@ import (
 	"helm.sh/helm/v3/pkg/chartutil"
 	"sigs.k8s.io/yaml"
 
+	"causeway/k8s/install/internal/detect"
 	"causeway/k8s/install/internal/jsontree"
 	"causeway/k8s/install/internal/kubetest"
 	"causeway/k8s/install/internal/naming"
@@ -89,7 +90,7 @@ func TestChartFindsThePluginDirectoryOfGKE(t *testing.T) {
 		chartutil.DefaultCapabilities.KubeVersion = v
 	}(chartutil.DefaultCapabilities.KubeVersion)
 	chartutil.DefaultCapabilities.KubeVersion.Version = "v1.31.5-gke.1169000"
-	for values, want := range map[string]string{"": gkeBinDir, "cni: {binDir: /opt/cni/bin}": options.DefaultCNIBinDir} {
+	for values, want := range map[string]string{"": detect.GKEBinDir, "cni: {binDir: /opt/cni/bin}": options.DefaultCNIBinDir} {
 		objects, err := renderWith(t, sample.Minimal(), values)
 		if err != nil {
 			t.Fatal(err)

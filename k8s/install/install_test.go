@@ -366,19 +366,6 @@ func prepareCluster(t *testing.T, c *testClient) {
 	}
 }
 
-func TestAPIServer(t *testing.T) {
-	for host, want := range map[string]string{
-		"https://192.0.2.1:6443": "192.0.2.1:6443", "https://api.east": "api.east:443", "https://[2001:db8::1]:6443": "[2001:db8::1]:6443",
-		"https://127.0.0.1:6443": "", "https://localhost:6443": "", "": "", "https://[::1]": "",
-		"https://rancher.example.com/k8s/clusters/c-m-1": "", "https://192.0.2.1/": "192.0.2.1:443",
-	} {
-		got, err := apiServer(host)
-		if got != want || (err == nil) != (want != "") {
-			t.Errorf("%q: %q, %v, want %q", host, got, err, want)
-		}
-	}
-}
-
 // TestRulesAreTheLeast lists the permissions that an agent must never get, so
 // that any extension needs a review here.
 func TestRulesAreTheLeast(t *testing.T) {

@@ -1,10 +1,6 @@
 package install
 
-import (
-	"net/netip"
-
-	"causeway/k8s/install/internal/naming"
-)
+import "causeway/k8s/install/internal/naming"
 
 // DefaultNamespace holds an installation unless the user chooses another.
 const DefaultNamespace = naming.DefaultNamespace
@@ -26,13 +22,6 @@ const (
 	// Program is the path of the binary in the image.
 	Program = "/clustermesh"
 )
-
-func toStrings(prefixes []netip.Prefix) (out []string) {
-	for _, p := range prefixes {
-		out = append(out, p.String())
-	}
-	return out
-}
 
 // AgentLabels returns the labels that select agent pods.
 func AgentLabels() map[string]string { return naming.Selector(naming.AgentComponent) }

@@ -9,18 +9,11 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"causeway/k8s/install/internal/detect"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/podnetwork"
 	"causeway/k8s/install/options"
-	"causeway/k8s/nodecidrs"
 )
-
-func allocationNodes(objects []corev1.Node) (nodes []nodecidrs.Node) {
-	for i := range objects {
-		nodes = append(nodes, nodecidrs.NodeOf(&objects[i]))
-	}
-	return nodes
-}
 
 // errNoPodCIDRs names both flags, so that the user does not find them one error at a time.
 var errNoPodCIDRs = errors.New("neither the cluster nor any Node has a pod CIDR: " +
@@ -65,23 +58,8 @@ func (pf preflight) checkNodeCIDRs(ctx context.Context, o options.Options) error
 	case !o.NodeCIDRs.Allocate:
 		return nil
 	}
-	if err := o.NodePools().CheckRoom(allocationNodes(nodes)); err != nil {
+	if err := o.NodePools().CheckRoom(detect.AllocationNodes(nodes)); err != nil {
 		return fmt.Errorf("%w: use a larger --pod-cidr, or a longer mask for each node", err)
-	}
-	return nil
-}
-
-// allocatorWarnings compares the options with who has allocated the Nodes' CIDRs.
-func allocatorWarnings(s podnetwork.Survey, o options.Options) []string {
-	for _, n := range allocationNodes(s.Nodes) {
-		switch {
-		case o.NodeCIDRs.Allocate && n.ByKubernetes():
-			return []string{fmt.Sprintf("--allocate-node-cidrs has no effect, because %s has allocated "+
-				"the pod CIDR of node %s", n.Allocator, n.Name)}
-		case !o.NodeCIDRs.Allocate && o.Mode == options.ModeCNI && n.Allocator == nodecidrs.Name:
-			return []string{fmt.Sprintf("Causeway has allocated the pod CIDR of node %s: "+
-				"without --allocate-node-cidrs, new nodes need one from Kubernetes", n.Name)}
-		}
 	}
 	return nil
 }

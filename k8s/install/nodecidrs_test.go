@@ -15,6 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"causeway/internal/dev/testenv"
+	"causeway/k8s/install/internal/detect"
 	"causeway/k8s/install/internal/kubetest"
 	"causeway/k8s/install/internal/podnetwork"
 	"causeway/k8s/install/internal/sample"
@@ -72,7 +73,7 @@ func TestNodeCIDRAllocation(t *testing.T) {
 	for i := range 10 {
 		check(create(c, fmt.Sprint("n", i), "", ""))
 	}
-	o.PodCIDRs, _ = prefixes([]string{"10.1.0.0/21"})
+	o.PodCIDRs, _ = detect.ParsePrefixes([]string{"10.1.0.0/21"})
 	rejected(c.CheckCluster(ctx, o), "enable --allocate-node-cidrs")
 	o.NodeCIDRs.Allocate = true
 	rejected(c.CheckCluster(ctx, o), "no free /24")
@@ -119,7 +120,7 @@ func TestNodeCIDRAllocation(t *testing.T) {
 		return len(distinct) == 20 && !distinct[""]
 	})
 	check(patch(kubelet, label))
-	if got := allocatorWarnings(s, sample.Minimal()); len(got) != 1 {
+	if got := detect.AllocatorWarnings(s, sample.Minimal()); len(got) != 1 {
 		t.Errorf("turning allocation off warns %q", got)
 	}
 

@@ -42,35 +42,6 @@ func TestChooseNodes(t *testing.T) {
 	}
 }
 
-// The labels, annotations and versions are those of each distribution's nodes.
-func TestCNIDirsOfDistributions(t *testing.T) {
-	node := func(kubelet string, labels, annotations map[string]string) *corev1.Node {
-		return &corev1.Node{
-			Labels: labels, Annotations: annotations,
-			Status: corev1.NodeStatus{NodeInfo: corev1.NodeSystemInfo{KubeletVersion: kubelet}},
-		}
-	}
-	flannel := map[string]string{"flannel.alpha.coreos.com/backend-type": "vxlan"}
-	const k3sConf = "/var/lib/rancher/k3s/agent/etc/cni/net.d"
-	for _, tc := range []struct {
-		node *corev1.Node
-		want cniDirs
-	}{
-		{node("v1.34.1", nil, flannel), cniDirs{}}, // kubeadm
-		{node("v1.33.5-gke.1080000", map[string]string{"cloud.google.com/gke-nodepool": "default-pool"}, nil), cniDirs{bin: "/home/kubernetes/bin"}},
-		{node("v1.33.1+k3s1", nil, flannel), cniDirs{"/var/lib/rancher/k3s/data/cni", k3sConf}},
-		{node("v1.30.6+k3s1", nil, flannel), cniDirs{"/var/lib/rancher/k3s/data/cni", k3sConf}},
-		{node("v1.30.5+k3s1", nil, flannel), cniDirs{"/var/lib/rancher/k3s/data/current/bin", k3sConf}},
-		{node("v1.31.1+k3s1", nil, flannel), cniDirs{"/var/lib/rancher/k3s/data/current/bin", k3sConf}},
-		{node("v1.33.1+k3s1", nil, nil), cniDirs{}}, // with another plugin
-		{node("v1.33.1+rke2r1", nil, flannel), cniDirs{}},
-	} {
-		if got := cniDirsOf(tc.node); got != tc.want {
-			t.Errorf("%s %v: %+v, want %+v", tc.node.Status.NodeInfo.KubeletVersion, tc.node.Labels, got, tc.want)
-		}
-	}
-}
-
 // An existing etcd skips the placement checks, which would reject the upgrade
 // of a cluster that has lost a node or its StorageClass.
 func TestStoreThatHasItsPlaces(t *testing.T) {

@@ -26,6 +26,7 @@ import (
 	"causeway/k8s/etcdkeeper"
 	"causeway/k8s/etcdkeeper/plan"
 	"causeway/k8s/install/internal/chart"
+	"causeway/k8s/install/internal/detect"
 	"causeway/k8s/install/internal/jsontree"
 	"causeway/k8s/install/internal/kubetest"
 	"causeway/k8s/install/internal/naming"
@@ -135,7 +136,7 @@ func TestTemplatesAgreeWithTheConstants(t *testing.T) {
 	for _, constant := range []any{
 		AgentName, StoreName, ControllerName, AuthorityName, OptionsName, DNSName, WorkloadCAName, UIFlowsProxy,
 		ReaderName, OperatorName, quotaName, mirrorRoleName, networkConditionName, ExternalCIDRsEnv, EnvStage,
-		path.Dir(ControllerSocket), options.DefaultCNIBinDir, options.DefaultCNIConfDir, gkeBinDir, detectedKey, grantCRD,
+		path.Dir(ControllerSocket), options.DefaultCNIBinDir, options.DefaultCNIConfDir, detect.GKEBinDir, detectedKey, grantCRD,
 		installopt.DefaultImage, installopt.SecretsDir, helmvalues.DetectedEnv, api.DefaultSocket,
 		ports.VXLAN, ports.WireGuard, ports.WireGuard2, ports.PolicyProxy, ports.Hubble, ports.UIAgent, ports.OIDC, ports.GlobalDNS,
 		watch.TransitService, watch.GlobalDNSService, nodeauth.TrustBundleName, nodeauth.FederationName, nodeauth.RevokedNodesName,
@@ -153,6 +154,15 @@ func TestTemplatesAgreeWithTheConstants(t *testing.T) {
 	}
 }
 
+func storedOf(t *testing.T, o options.Options) string {
+	t.Helper()
+	object, err := o.ConfigMap()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return object.Data[options.StoredKey]
+}
+
 func TestAgentsRestartWhenTheirConfigurationChanges(t *testing.T) {
 	hash := func(o options.Options) string {
 		return podOf(t, o, naming.AgentComponent).Annotations["causeway.io/config"]
@@ -168,13 +178,4 @@ func TestAgentsRestartWhenTheirConfigurationChanges(t *testing.T) {
 	if hash(o) == before {
 		t.Error("the configuration has changed without the hash")
 	}
-}
-
-func storedOf(t *testing.T, o options.Options) string {
-	t.Helper()
-	object, err := o.ConfigMap()
-	if err != nil {
-		t.Fatal(err)
-	}
-	return object.Data[options.StoredKey]
 }

@@ -7,19 +7,10 @@ import (
 	"slices"
 
 	"causeway/internal/ports"
+	"causeway/k8s/install/internal/detect"
 	"causeway/k8s/install/internal/podnetwork"
 	"causeway/k8s/install/options"
 )
-
-// freePort returns the first port from port on that neither a plugin nor the
-// installation uses.
-func freePort(o *options.Options, used []podnetwork.PortUse, port int) uint16 {
-	for podnetwork.UserOf(used, port) != "" ||
-		slices.ContainsFunc(o.Listeners(), func(l options.Listener) bool { return l.Port == port }) {
-		port++
-	}
-	return uint16(port)
-}
 
 // checkPorts rejects a port that the cluster's CNI plugin uses. Only one of the
 // two could bind it, so a reboot could take the node's pod network down.
@@ -39,7 +30,7 @@ func (pf preflight) checkPorts(ctx context.Context, o options.Options) error {
 		case u.Port == vxlan:
 			return fmt.Errorf("UDP port %d is used by %s, so Causeway cannot use it for VXLAN: "+
 				"choose another, such as --vxlan-port %d",
-				vxlan, u.User, freePort(&o, used, ports.OtherVXLAN))
+				vxlan, u.User, detect.FreePort(&o, used, ports.OtherVXLAN))
 		case i >= 0:
 			return fmt.Errorf("UDP port %d is used by %s, and Causeway's agents need it too: choose another with %s",
 				u.Port, u.User, own[i].Flag)

@@ -51,7 +51,7 @@ func (c *Cluster) CheckRollback(ctx context.Context, namespace string) (*options
 		List: func(k kinds.Kind, each func(rollback.Object)) error { return c.api.scan(ctx, k, each) },
 	}
 	if checker.Chained {
-		cilium, err := c.detector.findCilium(ctx)
+		cilium, err := c.detector.FindCilium(ctx)
 		if err != nil {
 			return nil, nil, err
 		}

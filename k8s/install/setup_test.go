@@ -180,14 +180,14 @@ func TestSetupDetectsAndRejects(t *testing.T) {
 	o.Encryption = ""
 	o.PodCIDRs = nil
 	o.ServiceCIDRs = nil
-	const detect = "routeByAddress: ''\n"
-	r.rejects(o, detect+"mode: cni\npodCIDRs: [10.1.0.0/16]", "set mode=chained")
-	r.rejects(o, detect+"vxlanPort: 4789", "such as vxlanPort=4799")
+	const autoRouting = "routeByAddress: ''\n"
+	r.rejects(o, autoRouting+"mode: cni\npodCIDRs: [10.1.0.0/16]", "set mode=chained")
+	r.rejects(o, autoRouting+"vxlanPort: 4789", "such as vxlanPort=4799")
 	r.rejects(o, "podCIDRs: [10.1.0.0/16]", "routeByAddress=true")
 
 	// As kubectl does, create the other objects first.
-	r.apply(o, detect, false)
-	r.must(r.setup(o, detect))
+	r.apply(o, autoRouting, false)
+	r.must(r.setup(o, autoRouting))
 	// Without an IPPool, the pod CIDRs are unknown.
 	want := "cluster: chained: true name: east routeByAddress: true " +
 		"serviceCIDRs: - 10.96.0.0/16 node: vxlanPort: 4799"
@@ -200,12 +200,12 @@ func TestSetupDetectsAndRejects(t *testing.T) {
 	r.startMembers(true, 0, 1, 2)
 	r.recordVoters()
 	for values, want := range map[string]string{
-		detect + "clusterName: west":                        "clusterName: cannot change",
-		detect + "clusterID: 7":                             "clusterID: cannot change",
-		detect + "mode: cni":                                "mode: cannot change",
-		"routeByAddress: false":                             "routeByAddress: cannot change",
-		detect + "ports: {etcdPeer: 9000}":                  "ports.etcdPeer: cannot change",
-		detect + "setup: {check: false}\nclusterName: west": "clusterName: cannot change",
+		autoRouting + "clusterName: west":                        "clusterName: cannot change",
+		autoRouting + "clusterID: 7":                             "clusterID: cannot change",
+		autoRouting + "mode: cni":                                "mode: cannot change",
+		"routeByAddress: false":                                  "routeByAddress: cannot change",
+		autoRouting + "ports: {etcdPeer: 9000}":                  "ports.etcdPeer: cannot change",
+		autoRouting + "setup: {check: false}\nclusterName: west": "clusterName: cannot change",
 	} {
 		r.rejects(o, values, want)
 	}
@@ -213,21 +213,21 @@ func TestSetupDetectsAndRejects(t *testing.T) {
 	// An explicit value does not replace the detected one, to which a rollback returns.
 	// CIDRs that were never detected keep their last value.
 	want = strings.Replace(want, "routeByAddress", "podCIDRs: - 10.0.0.0/12 routeByAddress", 1)
-	r.upgrade(o, detect+"vxlanPort: 4800\npodCIDRs: [10.0.0.0/12]")
-	r.upgrade(o, detect)
+	r.upgrade(o, autoRouting+"vxlanPort: 4800\npodCIDRs: [10.0.0.0/12]")
+	r.upgrade(o, autoRouting)
 	if got := r.detected(); got != want {
 		t.Errorf("detected %q after a rollback, want %q", got, want)
 	}
 
 	// An upgrade breaks the first member that it replaces.
-	const tooBig = detect + "etcd: {token: 0123456789abcdef, resources: {requests: {cpu: 999}}}"
+	const tooBig = autoRouting + "etcd: {token: 0123456789abcdef, resources: {requests: {cpu: 999}}}"
 	r.upgrade(o, tooBig)
 	r.startMembers(false, 2)
-	r.rejects(o, detect+"image: example.com/causeway:v2", "quorum")
+	r.rejects(o, autoRouting+"image: example.com/causeway:v2", "quorum")
 	r.must(r.setup(o, tooBig)) // kubectl has applied it already.
-	r.upgrade(o, detect)
+	r.upgrade(o, autoRouting)
 	r.startMembers(false, 2)
-	r.must(r.setup(o, detect+"image: example.com/causeway:v2\nsetup: {check: false}"))
+	r.must(r.setup(o, autoRouting+"image: example.com/causeway:v2\nsetup: {check: false}"))
 }
 
 // After the loss of its namespace, Causeway's pods are not another plugin's.
@@ -262,9 +262,9 @@ func TestSetupDetectsAPortThatValuesNoLongerSet(t *testing.T) {
 	o.Encryption = ""
 	o.PodCIDRs = nil
 	o.ServiceCIDRs = nil
-	const detect = "routeByAddress: ''\n"
-	r.upgrade(o, detect+"vxlanPort: 4789\nsetup: {check: false}")
-	r.upgrade(o, detect)
+	const autoRouting = "routeByAddress: ''\n"
+	r.upgrade(o, autoRouting+"vxlanPort: 4789\nsetup: {check: false}")
+	r.upgrade(o, autoRouting)
 	if got := r.detected(); !strings.Contains(got, "vxlanPort: 4799") {
 		t.Errorf("detected %q, want a free port", got)
 	}

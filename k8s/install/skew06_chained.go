@@ -11,6 +11,7 @@ import (
 
 	"causeway/internal/kinds"
 	"causeway/internal/ports"
+	"causeway/k8s/install/internal/detect"
 	"causeway/k8s/install/options"
 	"causeway/k8s/internal/crdwatch"
 	"causeway/k8s/rollback"
@@ -33,11 +34,11 @@ func (c *Cluster) chainedClosures(ctx context.Context, o options.Options, peers 
 		lines = append(lines, "if your network routes pod IPs, as a shared VPC does, "+scoped+
 			" will no longer reach unexported pods at their real IPs; export the namespaces that are reached that way")
 	}
-	if !policyModeOf(&o, nil).Enforces() {
+	if !detect.PolicyModeOf(&o, nil).Enforces() {
 		return lines, nil
 	}
 
-	cilium, err := c.detector.findCilium(ctx)
+	cilium, err := c.detector.FindCilium(ctx)
 	if err != nil || cilium != nil {
 		return lines, err // Cilium enforces these policies, as before.
 	}
@@ -76,7 +77,7 @@ func identifiesClients(p *policy.Policy) bool {
 
 // pluginPolicyClosures names the primary CNI plugin's policies whose pods are isolated toward peers.
 func (c *Cluster) pluginPolicyClosures(ctx context.Context, o options.Options) (closures []string, err error) {
-	if !policyModeOf(&o, nil).Enforces() {
+	if !detect.PolicyModeOf(&o, nil).Enforces() {
 		return nil, nil
 	}
 

@@ -13,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"causeway/internal/kinds"
+	"causeway/k8s/install/internal/detect"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/options"
 	"causeway/k8s/rollback"
@@ -49,7 +50,7 @@ func (c *Cluster) policyClosures(ctx context.Context) (lines []string, err error
 
 // gatewayPolicyClosures names the policies that will restrict gateways.
 func (c *apiClient) gatewayPolicyClosures(ctx context.Context, o options.Options) (lines []string, err error) {
-	if !o.Gateway.Enabled || !policyModeOf(&o, nil).Enforces() {
+	if !o.Gateway.Enabled || !detect.PolicyModeOf(&o, nil).Enforces() {
 		return nil, nil
 	}
 
@@ -76,11 +77,11 @@ func (c *Cluster) deniedProbes(ctx context.Context, o options.Options) (lines []
 		return nil, err
 	}
 	deniesHost := func(closure policy.Closure) bool { return closure.Closes == policy.ClosesOwnNode }
-	if !slices.ContainsFunc(policy.NewlyDenied(policies), deniesHost) || !policyModeOf(&o, nil).Enforces() {
+	if !slices.ContainsFunc(policy.NewlyDenied(policies), deniesHost) || !detect.PolicyModeOf(&o, nil).Enforces() {
 		return nil, nil
 	}
 	if o.Mode == options.ModeChained {
-		cilium, err := c.detector.findCilium(ctx)
+		cilium, err := c.detector.FindCilium(ctx)
 		if err != nil || cilium != nil {
 			return nil, err // Cilium enforces these rules, as before.
 		}

@@ -26,8 +26,8 @@ func TestSetupNamesWhatAnUpgradeCloses(t *testing.T) {
 	o.Encryption = ""
 	o.PodCIDRs = nil
 	o.ServiceCIDRs = nil
-	const detect = "routeByAddress: ''\n"
-	r.upgrade(o, detect)
+	const autoRouting = "routeByAddress: ''\n"
+	r.upgrade(o, autoRouting)
 	r.startMembers(true, 0, 1, 2)
 	r.recordVoters()
 
@@ -43,9 +43,9 @@ func TestSetupNamesWhatAnUpgradeCloses(t *testing.T) {
 	r.must(nil, patchObject(t.Context(), r.admin.api,
 		&corev1.ConfigMap{Namespace: DefaultNamespace, Name: OptionsName},
 		map[string]any{"data": map[string]any{"peer-ips-0.6.0": nil}}))
-	r.rejects(o, detect, "of the pod default/cart")
+	r.rejects(o, autoRouting, "of the pod default/cart")
 
-	steps, err := r.setup(o, detect+"setup: {check: false}")
+	steps, err := r.setup(o, autoRouting+"setup: {check: false}")
 	r.must(nil, err)
 	for text, want := range map[string]bool{
 		"default/deny will also deny the pods of other clusters": true,
@@ -58,5 +58,5 @@ func TestSetupNamesWhatAnUpgradeCloses(t *testing.T) {
 	}
 
 	// Later changes are no upgrade from 0.6.0.
-	r.must(r.setup(o, detect))
+	r.must(r.setup(o, autoRouting))
 }

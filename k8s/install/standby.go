@@ -9,13 +9,14 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"causeway/internal/cilium"
+	"causeway/k8s/install/internal/detect"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/options"
 )
 
 // checkStandby requires the option wherever ClusterMesh runs, and rejects it where
 // nothing would carry the traffic. a may be nil.
-func (pf preflight) checkStandby(ctx context.Context, o options.Options, a *ciliumAgents) error {
+func (pf preflight) checkStandby(ctx context.Context, o options.Options, a *detect.CiliumAgents) error {
 	switch {
 	case a == nil && o.Standby:
 		return errors.New("--standby needs --mode chained, in a cluster that runs Cilium")
@@ -25,7 +26,7 @@ func (pf preflight) checkStandby(ctx context.Context, o options.Options, a *cili
 	if err := pf.checkCiliumMCS(ctx, o, a); err != nil {
 		return err
 	}
-	evidence, err := pf.detector.ciliumMesh(ctx, a)
+	evidence, err := pf.detector.CiliumMesh(ctx, a)
 	switch {
 	case err != nil || o.Standby == (evidence != ""):
 		return err

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"causeway/identity"
+	"causeway/k8s/install/internal/detect"
 	"causeway/k8s/install/internal/kubetest"
 	"causeway/k8s/install/internal/podnetwork"
 	"causeway/k8s/install/options"
@@ -52,7 +53,7 @@ func TestEncryptionOfAllNeedsCIDRsWithOnlyPods(t *testing.T) {
 			}
 
 			o := given.Options
-			err := clusterOf(t, tc.objects).detector.planUnknownPods(t.Context(), &o, false, &Findings{})
+			err := clusterOf(t, tc.objects).detector.PlanUnknownPods(t.Context(), &o, false, &detect.Findings{})
 			if (err == nil) != (tc.want == "") || (err != nil && !strings.Contains(err.Error(), tc.want)) {
 				t.Fatalf("got %v, want %q", err, tc.want)
 			}

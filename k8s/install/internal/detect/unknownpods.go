@@ -1,4 +1,4 @@
-package install
+package detect
 
 import (
 	"context"
@@ -14,15 +14,15 @@ import (
 	"causeway/k8s/install/options"
 )
 
-// planUnknownPods lets encryption all drop packets to the unknown addresses in the pod
+// PlanUnknownPods lets encryption all drop packets to the unknown addresses in the pod
 // CIDRs, and rejects it if those may be other machines'. The agents would reject it too,
 // so skipChecks only accepts running pods outside the CIDRs.
-func (det detector) planUnknownPods(ctx context.Context, o *options.Options, skipChecks bool, f *Findings) error {
+func (det Detector) PlanUnknownPods(ctx context.Context, o *options.Options, skipChecks bool, f *Findings) error {
 	if !o.EncryptsPods() || !o.RouteByAddress {
 		return nil
 	}
 
-	s, err := podnetwork.Take(ctx, det.api.Client)
+	s, err := podnetwork.Take(ctx, det.api)
 	if err != nil {
 		return err
 	}
@@ -46,13 +46,8 @@ func (det detector) planUnknownPods(ctx context.Context, o *options.Options, ski
 	}
 
 	o.ExclusivePodCIDRs = true
-	f.detect("only pods are in %s, so packets to unknown addresses there are dropped", commaList(o.PodCIDRs))
+	f.Note("only pods are in %s, so packets to unknown addresses there are dropped", commaList(o.PodCIDRs))
 	return nil
-}
-
-// CheckEncryption rejects options whose encryption the setup Job would reject.
-func (c *Cluster) CheckEncryption(ctx context.Context, o options.Options) error {
-	return c.detector.planUnknownPods(ctx, &o, false, new(Findings))
 }
 
 func errUnknownPods(why string) error {
@@ -102,7 +97,7 @@ func primaryIPs(n corev1.Node) (ips []string) {
 
 // podOnlyRanges returns the CIDRs that belong to the CNI plugin alone. A VPC's subnet is
 // never among them: even one that is delegated to pods may serve other clusters too.
-func (det detector) podOnlyRanges(ctx context.Context, s podnetwork.Survey, o options.Options) ([]netip.Prefix, error) {
+func (det Detector) podOnlyRanges(ctx context.Context, s podnetwork.Survey, o options.Options) ([]netip.Prefix, error) {
 	switch plugin := s.Plugin(); {
 	case plugin == "Calico" && len(s.Blocks) > 0, plugin == "Azure CNI Overlay", plugin == "Cilium":
 		return det.podRanges(ctx, s, o.ServiceCIDRs)

@@ -1,4 +1,4 @@
-package install
+package detect
 
 import (
 	"context"
@@ -11,15 +11,16 @@ import (
 	"causeway/lb/gateway/envoyconfig"
 )
 
-var envoyResources = []string{envoyconfig.Resource, envoyconfig.ClusterwideResource}
+// EnvoyResources are the resources of Cilium's Envoy configurations.
+var EnvoyResources = []string{envoyconfig.Resource, envoyconfig.ClusterwideResource}
 
-// envoyWarnings reports Envoy configurations that nothing would enforce. It
+// EnvoyWarnings reports Envoy configurations that nothing would enforce. It
 // reports none that the user cannot list.
-func (det detector) envoyWarnings(ctx context.Context, o options.Options) (warnings []string) {
+func (det Detector) EnvoyWarnings(ctx context.Context, o options.Options) (warnings []string) {
 	if o.Mode != options.ModeChained {
 		return nil
 	}
-	for _, resource := range envoyResources {
+	for _, resource := range EnvoyResources {
 		gvr := schema.GroupVersionResource{Group: envoyconfig.Group, Version: envoyconfig.Version, Resource: resource}
 		list, err := det.api.Dynamic.Resource(gvr).List(ctx, metav1.ListOptions{Limit: 1})
 		if err != nil || len(list.Items) == 0 {
@@ -30,7 +31,7 @@ func (det detector) envoyWarnings(ctx context.Context, o options.Options) (warni
 		if first.Object["status"] != nil {
 			continue
 		}
-		if found, err := det.findCilium(ctx); found != nil || err != nil {
+		if found, err := det.FindCilium(ctx); found != nil || err != nil {
 			continue
 		}
 		warnings = append(warnings, fmt.Sprintf("%s objects, such as %s, are not enforced, and neither are their "+

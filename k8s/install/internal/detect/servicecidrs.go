@@ -1,4 +1,4 @@
-package install
+package detect
 
 import (
 	"context"
@@ -16,7 +16,7 @@ import (
 )
 
 // detectServiceCIDRs sets the Service CIDRs if they are unset and can be found.
-func (det detector) detectServiceCIDRs(ctx context.Context, o *options.Options) error {
+func (det Detector) detectServiceCIDRs(ctx context.Context, o *options.Options) error {
 	if len(o.ServiceCIDRs) > 0 {
 		return nil
 	}
@@ -26,7 +26,7 @@ func (det detector) detectServiceCIDRs(ctx context.Context, o *options.Options) 
 	case err == nil:
 		cidrs, _, err := unstructured.NestedStringSlice(found.Object, "spec", "cidrs")
 		if err == nil {
-			o.ServiceCIDRs, err = prefixes(cidrs)
+			o.ServiceCIDRs, err = ParsePrefixes(cidrs)
 		}
 		if err != nil {
 			return fmt.Errorf("ServiceCIDR kubernetes: %w", err)
@@ -57,7 +57,7 @@ var validRange = sync.OnceValue(func() *regexp.Regexp {
 // probeServiceCIDRs finds the Service CIDRs of a managed cluster before Kubernetes
 // 1.33, which no object holds. The API server names them when it rejects a
 // cluster IP outside them, even in a dry run.
-func (det detector) probeServiceCIDRs(ctx context.Context, namespace string) (cidrs []netip.Prefix) {
+func (det Detector) probeServiceCIDRs(ctx context.Context, namespace string) (cidrs []netip.Prefix) {
 	for _, outside := range []string{"192.0.2.1", "2001:db8::1"} {
 		e, err := kube.AsEntry(&corev1.Service{
 			Namespace: namespace, GenerateName: "causeway-",

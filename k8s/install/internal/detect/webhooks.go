@@ -1,4 +1,4 @@
-package install
+package detect
 
 import (
 	"context"
@@ -40,10 +40,10 @@ type webhookRule struct {
 	Scope      string   `json:"scope"`
 }
 
-// webhookWarnings names the webhooks that could deadlock with Causeway: its pods
+// WebhookWarnings names the webhooks that could deadlock with Causeway: its pods
 // cannot be created without them, and their own pods wait for an agent. It skips
 // what the user may not read.
-func (det detector) webhookWarnings(ctx context.Context, o options.Options) (warnings []string) {
+func (det Detector) WebhookWarnings(ctx context.Context, o options.Options) (warnings []string) {
 	namespace := det.namespaceLabels(ctx, o)
 	for _, kind := range []string{"MutatingWebhookConfiguration", "ValidatingWebhookConfiguration"} {
 		objects, _ := det.api.ListOptional(ctx, naming.AdmissionAPI, kind, 0)
@@ -65,7 +65,7 @@ func (det detector) webhookWarnings(ctx context.Context, o options.Options) (war
 }
 
 // namespaceLabels returns the labels that the installation's namespace will have.
-func (det detector) namespaceLabels(ctx context.Context, o options.Options) map[string]string {
+func (det Detector) namespaceLabels(ctx context.Context, o options.Options) map[string]string {
 	all := map[string]string{corev1.LabelMetadataName: o.Namespace}
 	if existing, err := kube.Get[corev1.Namespace](ctx, det.api, "", o.Namespace); err == nil {
 		maps.Copy(all, existing.Labels)

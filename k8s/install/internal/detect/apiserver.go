@@ -1,4 +1,4 @@
-package install
+package detect
 
 import (
 	"context"
@@ -17,8 +17,8 @@ import (
 	"causeway/k8s/install/options"
 )
 
-// detectAPIServer returns the "host:port" at which nodes reach the API server.
-func (det detector) detectAPIServer(ctx context.Context) (string, error) {
+// APIServer returns the "host:port" at which nodes reach the API server.
+func (det Detector) APIServer(ctx context.Context) (string, error) {
 	endpoint, err := det.controlPlaneEndpoint(ctx)
 	if err != nil {
 		return "", fmt.Errorf("%w: pass --api-server host:port, as nodes reach it", err)
@@ -40,7 +40,7 @@ func (det detector) detectAPIServer(ctx context.Context) (string, error) {
 
 // controlPlaneEndpoint returns kubeadm's shared address of all API servers as
 // "host:port", or "" if it has none or a loopback address.
-func (det detector) controlPlaneEndpoint(ctx context.Context) (string, error) {
+func (det Detector) controlPlaneEndpoint(ctx context.Context) (string, error) {
 	config, err := det.kubeadmConfig(ctx)
 	if err != nil || config.ControlPlaneEndpoint == "" {
 		return "", err
@@ -58,7 +58,7 @@ func (det detector) controlPlaneEndpoint(ctx context.Context) (string, error) {
 }
 
 // advertisedPort returns the port on which API servers listen, or kubeadm's default.
-func (det detector) advertisedPort(ctx context.Context) string {
+func (det Detector) advertisedPort(ctx context.Context) string {
 	slice, err := kube.Get[discoveryv1.EndpointSlice](ctx, det.api, metav1.NamespaceDefault, "kubernetes")
 	if err != nil || len(slice.Ports) == 0 || slice.Ports[0].Port == nil {
 		return "6443"
@@ -66,9 +66,9 @@ func (det detector) advertisedPort(ctx context.Context) string {
 	return strconv.Itoa(int(*slice.Ports[0].Port))
 }
 
-// apiServerWarnings suggests kubeadm's name for the API server if the options have
+// APIServerWarnings suggests kubeadm's name for the API server if the options have
 // an IP.
-func (det detector) apiServerWarnings(ctx context.Context, o options.Options) []string {
+func (det Detector) APIServerWarnings(ctx context.Context, o options.Options) []string {
 	if o.APIServer.Host == "" || hasHostName(o.APIServer.String()) {
 		return nil
 	}
@@ -107,7 +107,7 @@ var errLoopback = errors.New("is a loopback address: pass --api-server host:port
 // Service "kubernetes", for when the kubeconfig has none that nodes can use. It
 // returns why unless there is exactly one endpoint, because agents must not
 // depend on one of several control plane machines.
-func (det detector) advertisedAPIServer(ctx context.Context, why error) (string, error) {
+func (det Detector) advertisedAPIServer(ctx context.Context, why error) (string, error) {
 	slice, err := kube.Get[discoveryv1.EndpointSlice](ctx, det.api, metav1.NamespaceDefault, "kubernetes")
 	if err != nil {
 		return "", fmt.Errorf("the API server %s: EndpointSlice default/kubernetes: %w: %w", det.api.Host, err, why)

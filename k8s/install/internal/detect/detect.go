@@ -1,4 +1,6 @@
-package install
+// Package detect finds out how a cluster is set up, completes the options accordingly, and
+// warns about what will not work there. It changes nothing in the cluster.
+package detect
 
 import (
 	"context"
@@ -14,27 +16,15 @@ import (
 	"causeway/k8s/install/options"
 )
 
-// detector finds out how a cluster is set up: its CIDRs, platform and CNI plugin.
+// Detector finds out how a cluster is set up: its CIDRs, platform and CNI plugin.
 // It changes nothing in the cluster.
-type detector struct{ api *apiClient }
+type Detector struct{ api *kube.Client }
 
-// Detect fills in unset CIDRs and the API server address from the cluster.
-// Options that cannot be detected stay empty, and Check names the flags to pass.
-func (c *Cluster) Detect(ctx context.Context, o *options.Options) error {
-	if err := c.detector.detectCIDRs(ctx, o); err != nil {
-		return err
-	}
-	if o.APIServer.Host == "" && o.Mode == options.ModeCNI {
-		server, err := c.detector.detectAPIServer(ctx)
-		if err != nil {
-			return err
-		}
-		o.APIServer = options.ParseAPIServer(server)
-	}
-	return c.detector.detectCNIDirs(ctx, o)
-}
+// New returns a detector for a cluster.
+func New(api *kube.Client) Detector { return Detector{api} }
 
-func (det detector) detectCIDRs(ctx context.Context, o *options.Options) error {
+// CIDRs fills in the unset Service and pod CIDRs.
+func (det Detector) CIDRs(ctx context.Context, o *options.Options) error {
 	if err := det.detectServiceCIDRs(ctx, o); err != nil || len(o.PodCIDRs) > 0 || o.RouteByAddress {
 		return err
 	}
@@ -51,7 +41,7 @@ type kubeadmConfig struct {
 }
 
 // kubeadmConfig returns the zero value if there is none, or the user may not read it.
-func (det detector) kubeadmConfig(ctx context.Context) (config kubeadmConfig, err error) {
+func (det Detector) kubeadmConfig(ctx context.Context) (config kubeadmConfig, err error) {
 	configMap, err := kube.Get[corev1.ConfigMap](ctx, det.api, "kube-system", "kubeadm-config")
 	if apierrors.IsNotFound(err) || apierrors.IsForbidden(err) {
 		return config, nil
@@ -67,7 +57,7 @@ func (det detector) kubeadmConfig(ctx context.Context) (config kubeadmConfig, er
 
 // readKubeadmConfig fills in options from kubeadm's cluster configuration, if
 // there is one.
-func (det detector) readKubeadmConfig(ctx context.Context, o *options.Options) error {
+func (det Detector) readKubeadmConfig(ctx context.Context, o *options.Options) error {
 	config, err := det.kubeadmConfig(ctx)
 	if err != nil {
 		return fmt.Errorf("%w: pass --pod-cidr and --service-cidr", err)
@@ -79,14 +69,15 @@ func (det detector) readKubeadmConfig(ctx context.Context, o *options.Options) e
 		if len(*f.to) > 0 || f.text == "" {
 			continue
 		}
-		if *f.to, err = prefixes(strings.Split(f.text, ",")); err != nil {
+		if *f.to, err = ParsePrefixes(strings.Split(f.text, ",")); err != nil {
 			return fmt.Errorf("ConfigMap kube-system/kubeadm-config: %w: pass --pod-cidr and --service-cidr", err)
 		}
 	}
 	return nil
 }
 
-func prefixes(texts []string) (out []netip.Prefix, err error) {
+// ParsePrefixes parses CIDRs, which may be surrounded by spaces.
+func ParsePrefixes(texts []string) (out []netip.Prefix, err error) {
 	for _, text := range texts {
 		p, err := netip.ParsePrefix(strings.TrimSpace(text))
 		if err != nil {

@@ -1,4 +1,4 @@
-package install
+package detect
 
 import (
 	"context"
@@ -22,10 +22,10 @@ const (
 	awsInternal = "service.beta.kubernetes.io/aws-load-balancer-internal"
 )
 
-// awsWarnings describes what AWS's pod firewalls and load balancers will break.
+// AWSWarnings describes what AWS's pod firewalls and load balancers will break.
 // They can be enabled at any time, so it runs for upgrades too. It only warns, and
 // therefore ignores errors.
-func (det detector) awsWarnings(ctx context.Context, o options.Options) (warnings []string) {
+func (det Detector) AWSWarnings(ctx context.Context, o options.Options) (warnings []string) {
 	if o.Mode == options.ModeChained {
 		daemons, _ := kube.List[appsv1.DaemonSet](ctx, det.api, metav1.NamespaceAll,
 			metav1.ListOptions{FieldSelector: "metadata.name=aws-node"})
@@ -71,14 +71,14 @@ func awsTransitWarnings(t options.Transit, hasController bool) []string {
 	return nil
 }
 
-func (det detector) onAWS(ctx context.Context) bool {
+func (det Detector) onAWS(ctx context.Context) bool {
 	nodes, _ := kube.List[corev1.Node](ctx, det.api, "", metav1.ListOptions{Limit: 10})
 	return slices.ContainsFunc(nodes, func(n corev1.Node) bool { return strings.HasPrefix(n.Spec.ProviderID, "aws://") })
 }
 
 // mayHaveAWSController is false if the API server is known to lack the CRDs of both
 // the AWS Load Balancer Controller and EKS Auto Mode.
-func (det detector) mayHaveAWSController(ctx context.Context) bool {
+func (det Detector) mayHaveAWSController(ctx context.Context) bool {
 	return slices.ContainsFunc([]string{"elbv2.k8s.aws", "eks.amazonaws.com"}, func(group string) bool {
 		return !apierrors.IsNotFound(det.api.Core.Get().AbsPath("/apis", group).Do(ctx).Error())
 	})

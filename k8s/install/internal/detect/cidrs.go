@@ -1,4 +1,4 @@
-package install
+package detect
 
 import (
 	"context"
@@ -18,17 +18,17 @@ import (
 	"causeway/k8s/nodecidrs"
 )
 
-// checkCIDRs rejects pod and Service CIDRs that the cluster contradicts. For
+// CheckCIDRs rejects pod and Service CIDRs that the cluster contradicts. For
 // installed ones it only warns, so that one odd node cannot block an upgrade.
-func (det detector) checkCIDRs(ctx context.Context, has *options.Options, o options.Options, f *Findings) error {
-	s, err := podnetwork.Take(ctx, det.api.Client)
+func (det Detector) CheckCIDRs(ctx context.Context, has *options.Options, o options.Options, f *Findings) error {
+	s, err := podnetwork.Take(ctx, det.api)
 	if err != nil || len(s.Nodes) == 0 { // A manifest may be meant for another cluster.
 		return err
 	}
-	f.Warnings = append(f.Warnings, allocatorWarnings(s, o)...)
+	f.Warnings = append(f.Warnings, AllocatorWarnings(s, o)...)
 	s.Nodes = slices.DeleteFunc(s.Nodes, func(n corev1.Node) bool { return !chart.RunsAgent(o.Agent.Workload, &n) })
 	actual := options.Options{Namespace: o.Namespace, Release: o.Release}
-	if err := det.detectCIDRs(ctx, &actual); kube.FromServer(err) { // Flags override an invalid kubeadm-config.
+	if err := det.CIDRs(ctx, &actual); kube.FromServer(err) { // Flags override an invalid kubeadm-config.
 		return err
 	}
 	if len(actual.ServiceCIDRs) == 0 {
@@ -56,7 +56,7 @@ func (det detector) checkCIDRs(ctx context.Context, has *options.Options, o opti
 
 // apiServerIPs returns the cluster IPs of the Service "kubernetes", if it is
 // readable. Before Kubernetes 1.33, the setup Job may have no other evidence.
-func (det detector) apiServerIPs(ctx context.Context) (ips []netip.Prefix) {
+func (det Detector) apiServerIPs(ctx context.Context) (ips []netip.Prefix) {
 	found, _ := kube.List[corev1.Service](ctx, det.api, metav1.NamespaceDefault,
 		metav1.ListOptions{FieldSelector: "metadata.name=kubernetes"})
 	for _, s := range found {
@@ -69,7 +69,7 @@ func (det detector) apiServerIPs(ctx context.Context) (ips []netip.Prefix) {
 
 func podCIDRProblem(s podnetwork.Survey, o options.Options) string {
 	advice := ": use the value of kube-controller-manager's --cluster-cidr"
-	if o.NodeCIDRs.Allocate && !slices.ContainsFunc(allocationNodes(s.Nodes), nodecidrs.Node.ByKubernetes) {
+	if o.NodeCIDRs.Allocate && !slices.ContainsFunc(AllocationNodes(s.Nodes), nodecidrs.Node.ByKubernetes) {
 		advice = ": use CIDRs outside the nodes' network, and keep those from which Nodes have theirs"
 	}
 	if o.RouteByAddress { // Agents add missing CIDRs, and nodes may be inside them.
@@ -84,7 +84,7 @@ func podCIDRProblem(s podnetwork.Survey, o options.Options) string {
 			p.Namespace, p.Name, p.Status.PodIP)
 	}
 	for _, n := range s.Nodes {
-		own, _ := prefixes(n.Spec.PodCIDRs) // The API server has validated them.
+		own, _ := ParsePrefixes(n.Spec.PodCIDRs) // The API server has validated them.
 		if p, ok := uncovered(own, o.PodCIDRs); ok {
 			return fmt.Sprintf("does not contain the pod CIDR %s of node %s, whose agent cannot start", p, n.Name) + advice
 		}
@@ -132,3 +132,33 @@ func uncovered(parts, cidrs []netip.Prefix) (netip.Prefix, bool) {
 }
 
 func commaList(cidrs []netip.Prefix) string { return strings.Join(toStrings(cidrs), ",") }
+
+func toStrings(prefixes []netip.Prefix) (out []string) {
+	for _, p := range prefixes {
+		out = append(out, p.String())
+	}
+	return out
+}
+
+// AllocationNodes converts Nodes for package nodecidrs.
+func AllocationNodes(objects []corev1.Node) (nodes []nodecidrs.Node) {
+	for i := range objects {
+		nodes = append(nodes, nodecidrs.NodeOf(&objects[i]))
+	}
+	return nodes
+}
+
+// AllocatorWarnings compares the options with who has allocated the Nodes' CIDRs.
+func AllocatorWarnings(s podnetwork.Survey, o options.Options) []string {
+	for _, n := range AllocationNodes(s.Nodes) {
+		switch {
+		case o.NodeCIDRs.Allocate && n.ByKubernetes():
+			return []string{fmt.Sprintf("--allocate-node-cidrs has no effect, because %s has allocated "+
+				"the pod CIDR of node %s", n.Allocator, n.Name)}
+		case !o.NodeCIDRs.Allocate && o.Mode == options.ModeCNI && n.Allocator == nodecidrs.Name:
+			return []string{fmt.Sprintf("Causeway has allocated the pod CIDR of node %s: "+
+				"without --allocate-node-cidrs, new nodes need one from Kubernetes", n.Name)}
+		}
+	}
+	return nil
+}

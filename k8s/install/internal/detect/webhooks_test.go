@@ -1,9 +1,10 @@
-package install
+package detect
 
 import (
 	"strings"
 	"testing"
 
+	"causeway/k8s/install/internal/naming"
 	"causeway/k8s/install/internal/sample"
 )
 
@@ -14,7 +15,7 @@ func TestWebhookWarnings(t *testing.T) {
 	}
 	for fields, want := range map[string]bool{
 		except("kube-system"):                                                                   true,
-		except(DefaultNamespace):                                                                false,
+		except(naming.DefaultNamespace):                                                         false,
 		pods + "failurePolicy: Ignore":                                                          false,
 		pods + "clientConfig: {url: 'https://a.test'}":                                          false,
 		pods + "objectSelector: {matchLabels: {inject: sidecar}}":                               false,
@@ -24,11 +25,11 @@ func TestWebhookWarnings(t *testing.T) {
 		"rules: [{operations: [CREATE], apiGroups: [''], resources: [pods/eviction]}]":          false,
 	} {
 		for _, resource := range []string{"mutatingwebhookconfigurations", "validatingwebhookconfigurations"} {
-			c := clusterOf(t, map[string]string{
-				resource:         "[{metadata: {name: engine}, webhooks: [{name: policy.test, " + fields + "}]}]",
-				DefaultNamespace: "{apiVersion: v1, kind: Namespace, metadata: {labels: {exempt: 'true'}}}",
+			c := detectorOf(t, map[string]string{
+				resource:                "[{metadata: {name: engine}, webhooks: [{name: policy.test, " + fields + "}]}]",
+				naming.DefaultNamespace: "{apiVersion: v1, kind: Namespace, metadata: {labels: {exempt: 'true'}}}",
 			})
-			got := strings.Join(c.detector.webhookWarnings(t.Context(), sample.Minimal()), "")
+			got := strings.Join(c.WebhookWarnings(t.Context(), sample.Minimal()), "")
 			if strings.Contains(got, "policy.test") != want {
 				t.Errorf("%s with %s: %q", resource, fields, got)
 			}

@@ -1,4 +1,4 @@
-package install
+package detect
 
 import (
 	"slices"
@@ -46,7 +46,7 @@ func TestAWSWarnings(t *testing.T) {
 		},
 	} {
 		o := options.Options{Mode: options.ModeChained, Transit: tc.transit}
-		got := clusterOf(t, tc.objects).detector.awsWarnings(t.Context(), o)
+		got := detectorOf(t, tc.objects).AWSWarnings(t.Context(), o)
 		wanted := func(warning string) bool { return tc.want != "" && strings.Contains(warning, tc.want) }
 		if len(got) != min(1, len(tc.want)) || (len(got) > 0 && !slices.ContainsFunc(got, wanted)) {
 			t.Errorf("%s: got %q, want %q", name, got, tc.want)

@@ -1,4 +1,4 @@
-package install
+package detect
 
 import (
 	"context"
@@ -14,14 +14,15 @@ import (
 	"causeway/k8s/install/options"
 )
 
-const gkeBinDir = "/home/kubernetes/bin"
+// GKEBinDir is where the nodes of GKE keep CNI plugins.
+const GKEBinDir = "/home/kubernetes/bin"
 
 // cniDirs holds a container runtime's CNI directories. Empty means the default.
 type cniDirs struct{ bin, conf string }
 
-// detectCNIDirs sets the runtime's CNI directories if the nodes show that they
+// CNIDirs sets the runtime's CNI directories if the nodes show that they
 // are not the defaults.
-func (det detector) detectCNIDirs(ctx context.Context, o *options.Options) error {
+func (det Detector) CNIDirs(ctx context.Context, o *options.Options) error {
 	if o.CNI.BinDir != "" || o.CNI.ConfDir != "" {
 		return nil
 	}
@@ -51,7 +52,7 @@ func cniDirsOf(n *corev1.Node) cniDirs {
 	kubelet := n.Status.NodeInfo.KubeletVersion
 	switch {
 	case n.Labels["cloud.google.com/gke-nodepool"] != "":
-		return cniDirs{bin: gkeBinDir}
+		return cniDirs{bin: GKEBinDir}
 	case strings.Contains(kubelet, "+k3s") && n.Annotations["flannel.alpha.coreos.com/backend-type"] != "":
 		// With its embedded Flannel, k3s points containerd at these directories.
 		return cniDirs{bin: k3sBinDir(kubelet), conf: "/var/lib/rancher/k3s/agent/etc/cni/net.d"}

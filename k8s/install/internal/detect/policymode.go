@@ -1,4 +1,4 @@
-package install
+package detect
 
 import (
 	"context"
@@ -12,12 +12,12 @@ import (
 	"causeway/policy"
 )
 
-func (a *ciliumAgents) policyMode() policy.Mode {
-	return watch.CiliumPolicyMode(a.Namespace, a.config, a.Spec.Template.Spec)
+func (a *CiliumAgents) policyMode() policy.Mode {
+	return watch.CiliumPolicyMode(a.Namespace, a.Config, a.Spec.Template.Spec)
 }
 
-// policyModeOf returns the mode that agents use alongside a Cilium, which may be nil.
-func policyModeOf(o *options.Options, beside *ciliumAgents) policy.Mode {
+// PolicyModeOf returns the mode that agents use alongside a Cilium, which may be nil.
+func PolicyModeOf(o *options.Options, beside *CiliumAgents) policy.Mode {
 	m := policy.Mode{Enforcement: o.Policy.Mode}
 	if beside != nil && o.Policy.Mode == "" {
 		m = beside.policyMode()
@@ -27,18 +27,18 @@ func policyModeOf(o *options.Options, beside *ciliumAgents) policy.Mode {
 	return m
 }
 
-// describePolicyMode reports the mode, as a warning unless it is the default.
-func (det detector) describePolicyMode(ctx context.Context, o options.Options, f *Findings) (err error) {
-	var beside *ciliumAgents
+// DescribePolicyMode reports the mode, as a warning unless it is the default.
+func (det Detector) DescribePolicyMode(ctx context.Context, o options.Options, f *Findings) (err error) {
+	var beside *CiliumAgents
 	if o.Mode == options.ModeChained {
-		if beside, err = det.findCilium(ctx); err != nil {
+		if beside, err = det.FindCilium(ctx); err != nil {
 			return err
 		}
 	}
 	warn := func(format string, args ...any) { f.Warnings = append(f.Warnings, fmt.Sprintf(format, args...)) }
-	m := policyModeOf(&o, beside)
+	m := PolicyModeOf(&o, beside)
 	switch {
-	case beside != nil && beside.config == nil && o.Policy.Mode == "":
+	case beside != nil && beside.Config == nil && o.Policy.Mode == "":
 		warn("the ConfigMap %s/%s is missing or unreadable. If agents cannot read it either, they deny the traffic "+
 			"between clusters that no policy allows: set --policy-mode to Cilium's mode", beside.Namespace, cilium.ConfigName)
 	case m.Problem != "":
@@ -46,13 +46,13 @@ func (det detector) describePolicyMode(ctx context.Context, o options.Options, f
 	case !m.IsDefault():
 		warn("policy mode %s", m.Describe())
 	case beside != nil && o.Policy.Mode == "":
-		f.detect("policy mode %s", m.Describe())
+		f.Note("policy mode %s", m.Describe())
 	}
 	if m.Closed() && (beside == nil || o.UI.Enabled || o.ClustersetDNS.Enabled) {
 		warn("cluster DNS, and Causeway's UI and clusterset.local server, need policies too: " +
 			"see docs/use/policy-modes.md")
 	}
-	if beside == nil || beside.config == nil {
+	if beside == nil || beside.Config == nil {
 		return nil
 	}
 	if theirs := beside.policyMode(); theirs.Problem == "" && theirs.String() != m.String() {
