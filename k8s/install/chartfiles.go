@@ -7,6 +7,7 @@ import (
 
 	"causeway/internal/version"
 	"causeway/k8s/install/internal/chart"
+	"causeway/k8s/install/internal/crds"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/sweep"
 	"causeway/k8s/install/internal/valuesfile"
@@ -60,7 +61,7 @@ func GeneratedChartFiles() (map[string][]byte, error) {
 
 // ownedCRDTemplate returns the CRDs that are ordinary objects of the chart.
 func ownedCRDTemplate() ([]byte, error) {
-	all, err := kube.Entries(ownedCRDs())
+	all, err := kube.Entries(crds.Owned())
 	if err != nil {
 		return nil, err
 	}
@@ -70,7 +71,7 @@ func ownedCRDTemplate() ([]byte, error) {
 
 // addTables adds the parts of objects that follow from tables in Go.
 func addTables(files map[string][]byte) error {
-	shared, err := definitions()
+	shared, err := crds.Shared()
 	if err != nil {
 		return err
 	}

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"causeway/k8s/install/internal/crds"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/kubetest"
 	"causeway/k8s/install/options"
@@ -89,9 +90,9 @@ func TestCiliumsMCSNeedsStandbyAndCurrentCRDs(t *testing.T) {
 // On AKS and GKE, Cilium lacks some of its CRDs.
 func TestCiliumKeepsItsCRDs(t *testing.T) {
 	for daemonSet, want := range map[string]bool{"anetd": false, "kindnet": true} {
-		apply, err := ciliumCluster(t, daemonSet, "", "", nil).crds.definitionsToApply(t.Context(), func(progress.Step) {},
-			installedByUs)
-		got := slices.ContainsFunc(apply, func(e kube.Entry) bool { return strings.HasSuffix(e.GetName(), ciliumSuffix) })
+		apply, err := ciliumCluster(t, daemonSet, "", "", nil).crds.DefinitionsToApply(t.Context(), func(progress.Step) {},
+			crds.InstalledByUs)
+		got := slices.ContainsFunc(apply, func(e kube.Entry) bool { return strings.HasSuffix(e.GetName(), crds.CiliumSuffix) })
 		if err != nil || got != want || len(apply) == 0 {
 			t.Errorf("with %s: %d CRDs, cilium.io among them: %t, error: %v", daemonSet, len(apply), got, err)
 		}

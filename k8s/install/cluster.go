@@ -4,6 +4,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"causeway/k8s/install/internal/clustername"
+	"causeway/k8s/install/internal/crds"
 	"causeway/k8s/install/internal/detect"
 	"causeway/k8s/install/internal/kube"
 )
@@ -13,7 +14,7 @@ type Cluster struct {
 	api       *apiClient
 	detector  detect.Detector
 	preflight *preflight // a pointer keeps Cluster comparable
-	crds      crdManager
+	crds      crds.Manager
 	rollouts  rolloutWaiter
 }
 
@@ -27,7 +28,7 @@ func Open(cfg *rest.Config) (*Cluster, error) {
 	api := &apiClient{client}
 	det := detect.New(client)
 	return &Cluster{
-		api: api, detector: det, preflight: &preflight{api, det, api.installed}, crds: crdManager{api, det},
+		api: api, detector: det, preflight: &preflight{api, det, api.installed}, crds: crds.NewManager(client),
 		rollouts: rolloutWaiter{api},
 	}, nil
 }

@@ -22,6 +22,7 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/internal/dev/testenv"
 	"causeway/k8s"
+	"causeway/k8s/install/internal/crds"
 	"causeway/k8s/install/internal/detect"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/sample"
@@ -32,12 +33,12 @@ import (
 )
 
 func TestCiliumSubstitutesAreRecognized(t *testing.T) {
-	all, err := definitions()
+	all, err := crds.Shared()
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, e := range all {
-		if isCiliumSubstitute(e.Unstructured) != strings.HasSuffix(e.GetName(), ciliumSuffix) {
+		if crds.IsCiliumSubstitute(e.Unstructured) != strings.HasSuffix(e.GetName(), crds.CiliumSuffix) {
 			t.Errorf("%s: its schema must mention Causeway", e)
 		}
 	}
@@ -56,22 +57,22 @@ func TestCRDLifecycle(t *testing.T) {
 		foreign = "ciliumnetworkpolicies.cilium.io"
 	)
 	ctx := t.Context()
-	crds := c.api.Resource(kube.OfKind("apiextensions.k8s.io/v1", "CustomResourceDefinition"))
+	resource := c.api.Resource(kube.OfKind("apiextensions.k8s.io/v1", "CustomResourceDefinition"))
 	must := func(_ any, err error) {
 		t.Helper()
 		if err != nil {
 			t.Fatal(err)
 		}
 	}
-	all, err := definitions()
+	all, err := crds.Shared()
 	must(nil, err)
 	for _, e := range all {
 		e.SetAnnotations(map[string]string{"from": "an older release"})
-		must(crds.Apply(ctx, e.GetName(), e.Unstructured, kube.ApplyOptions(false, false)))
-		must(crds.Patch(ctx, e.GetName(), types.MergePatchType, []byte(`{"metadata":{"labels":{"app":"x"}}}`),
+		must(resource.Apply(ctx, e.GetName(), e.Unstructured, kube.ApplyOptions(false, false)))
+		must(resource.Patch(ctx, e.GetName(), types.MergePatchType, []byte(`{"metadata":{"labels":{"app":"x"}}}`),
 			metav1.PatchOptions{FieldManager: "argocd-controller"}))
 	}
-	must(crds.Patch(ctx, foreign, types.MergePatchType,
+	must(resource.Patch(ctx, foreign, types.MergePatchType,
 		[]byte(`{"spec":{"versions":[{"name":"v2","served":true,"storage":true,"schema":{"openAPIV3Schema":{"type":"object"}}}]}}`),
 		metav1.PatchOptions{FieldManager: "cilium-operator"}))
 	policy := kube.OfKind("cilium.io/v2", "CiliumClusterwideNetworkPolicy")
@@ -108,7 +109,7 @@ func TestCRDLifecycle(t *testing.T) {
 	}
 	expect("uninstall", map[string]string{queries: progress.Deleted, unused: progress.Deleted, inUse: progress.Left, foreign: ""})
 	must(c.api.Resource(policy).Get(ctx, "kept", metav1.GetOptions{}))
-	must(crds.Get(ctx, foreign, metav1.GetOptions{}))
+	must(resource.Get(ctx, foreign, metav1.GetOptions{}))
 }
 
 // testAbsentCRDs runs all of an agent's watchers under the installed RBAC rules.
@@ -156,7 +157,7 @@ func testAbsentCRDs(t *testing.T, cp *controlPlane, c *testClient) {
 	source.OnLocalRedirects(func([]lb.LocalRedirect) {})
 	server, err := relay.NewServer(source.REST(), "node1", func() []string { return nil }, log)
 	must(err)
-	all, err := definitions()
+	all, err := crds.Shared()
 	must(err)
 
 	ctx, stop := context.WithCancel(t.Context())

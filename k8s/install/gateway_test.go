@@ -14,6 +14,7 @@ import (
 
 	"causeway/internal/dev/testenv"
 	"causeway/k8s/install/internal/chart"
+	"causeway/k8s/install/internal/crds"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/naming"
 	"causeway/k8s/install/internal/sample"
@@ -81,12 +82,12 @@ func TestGatewayCRDOwnership(t *testing.T) {
 		t.Fatal(err)
 	}
 	ctx := t.Context()
-	crds, err := kube.ParseDocuments(GatewayCRDs())
+	definitions, err := kube.ParseDocuments(GatewayCRDs())
 	if err != nil {
 		t.Fatal(err)
 	}
 	crd := func(resource string) kube.Entry {
-		return crds[slices.IndexFunc(crds, func(e kube.Entry) bool { return e.GetName() == resource+"."+naming.GatewayGroup })]
+		return definitions[slices.IndexFunc(definitions, func(e kube.Entry) bool { return e.GetName() == resource+"."+naming.GatewayGroup })]
 	}
 	var steps stepLog
 	report := func(s progress.Step) { steps = append(steps, s) }
@@ -103,15 +104,15 @@ func TestGatewayCRDOwnership(t *testing.T) {
 			return "missing"
 		}
 		must(nil, err)
-		return has.GetAnnotations()[bundleVersionAnnotation]
+		return has.GetAnnotations()[crds.BundleVersionAnnotation]
 	}
-	current := crd("gateways").GetAnnotations()[bundleVersionAnnotation]
+	current := crd("gateways").GetAnnotations()[crds.BundleVersionAnnotation]
 	for _, before := range []struct{ resource, manager, version string }{
 		{"referencegrants", "istio", "v1.2.0"}, {"tcproutes", kube.FieldManager, "v1.99.0"}, {"udproutes", kube.FieldManager, "v1.5.0"},
 	} {
 		e := kube.Entry{Unstructured: crd(before.resource).DeepCopy()}
 		annotations := e.GetAnnotations()
-		annotations[bundleVersionAnnotation] = before.version
+		annotations[crds.BundleVersionAnnotation] = before.version
 		e.SetAnnotations(annotations)
 		must(c.api.Resource(e).Apply(ctx, e.GetName(), e.Unstructured,
 			metav1.ApplyOptions{FieldManager: before.manager}))
@@ -139,10 +140,10 @@ func TestGatewayCRDOwnership(t *testing.T) {
 	other.SetName("other")
 	other.Object["spec"] = map[string]any{"controllerName": "example.com/gateway"}
 	must(c.api.Resource(other).Create(ctx, other.Unstructured, metav1.CreateOptions{}))
-	must(nil, c.crds.removeDefinitions(ctx, true, report))
+	must(nil, c.crds.RemoveDefinitions(ctx, true, report))
 	want("purged while another controller uses them", map[string]string{"gateways": current, "gatewayclasses": current})
-	must(nil, errors.Join(c.api.delete(ctx, other, report), c.crds.removeDefinitions(ctx, false, report)))
+	must(nil, errors.Join(c.api.delete(ctx, other, report), c.crds.RemoveDefinitions(ctx, false, report)))
 	want("uninstalled", map[string]string{"gateways": current})
-	must(nil, c.crds.removeDefinitions(ctx, true, report))
+	must(nil, c.crds.RemoveDefinitions(ctx, true, report))
 	want("purged", map[string]string{"gateways": "missing", "referencegrants": "v1.2.0"})
 }

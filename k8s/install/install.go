@@ -14,6 +14,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"causeway/k8s/install/internal/chart"
+	"causeway/k8s/install/internal/crds"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/options"
 	"causeway/k8s/install/progress"
@@ -116,18 +117,18 @@ func (c *Cluster) Install(ctx context.Context, o options.Options, s Settings) er
 		return err
 	}
 	all = c.api.supported(ctx, all, s.Report)
-	types, err := c.crds.definitionsToApply(ctx, s.Report, installedByUs)
+	types, err := c.crds.DefinitionsToApply(ctx, s.Report, crds.InstalledByUs)
 	if err != nil {
 		return err
 	}
 	if o.Gateway.Enabled {
-		crds, err := c.crds.gatewayDefinitionsToApply(ctx, s.Report)
+		crds, err := c.crds.GatewayDefinitionsToApply(ctx, s.Report)
 		if err != nil {
 			return err
 		}
 		types = append(types, crds...)
 	} else if o.TLSInspection.Enabled {
-		crds, err := c.crds.grantDefinitionToApply(ctx, s.Report)
+		crds, err := c.crds.GrantDefinitionToApply(ctx, s.Report)
 		if err != nil {
 			return err
 		}
@@ -172,7 +173,7 @@ func (c *Cluster) Install(ctx context.Context, o options.Options, s Settings) er
 		return err
 	}
 	if o.Gateway.Enabled {
-		if err := c.crds.waitForGatewayClassCRD(ctx); err != nil {
+		if err := c.crds.WaitForGatewayClassCRD(ctx); err != nil {
 			return err
 		}
 	}

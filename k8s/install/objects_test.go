@@ -26,6 +26,7 @@ import (
 	"causeway/k8s/etcdkeeper"
 	"causeway/k8s/etcdkeeper/plan"
 	"causeway/k8s/install/internal/chart"
+	"causeway/k8s/install/internal/crds"
 	"causeway/k8s/install/internal/detect"
 	"causeway/k8s/install/internal/jsontree"
 	"causeway/k8s/install/internal/kubetest"
@@ -136,7 +137,7 @@ func TestTemplatesAgreeWithTheConstants(t *testing.T) {
 	for _, constant := range []any{
 		AgentName, StoreName, ControllerName, AuthorityName, OptionsName, DNSName, WorkloadCAName, UIFlowsProxy,
 		ReaderName, OperatorName, quotaName, mirrorRoleName, networkConditionName, ExternalCIDRsEnv, EnvStage,
-		path.Dir(ControllerSocket), options.DefaultCNIBinDir, options.DefaultCNIConfDir, detect.GKEBinDir, detectedKey, grantCRD,
+		path.Dir(ControllerSocket), options.DefaultCNIBinDir, options.DefaultCNIConfDir, detect.GKEBinDir, detectedKey, crds.GrantName,
 		installopt.DefaultImage, installopt.SecretsDir, helmvalues.DetectedEnv, api.DefaultSocket,
 		ports.VXLAN, ports.WireGuard, ports.WireGuard2, ports.PolicyProxy, ports.Hubble, ports.UIAgent, ports.OIDC, ports.GlobalDNS,
 		watch.TransitService, watch.GlobalDNSService, nodeauth.TrustBundleName, nodeauth.FederationName, nodeauth.RevokedNodesName,

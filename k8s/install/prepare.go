@@ -10,6 +10,7 @@ import (
 
 	"causeway/internal/helmvalues"
 	"causeway/k8s/install/internal/chart"
+	"causeway/k8s/install/internal/crds"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/options"
 	"causeway/k8s/install/progress"
@@ -81,8 +82,8 @@ func (c *Cluster) createUnrendered(ctx context.Context, p Preparation, report fu
 			return err
 		}
 	}
-	crds, err := c.crds.definitionsToApply(ctx, report, func(has *unstructured.Unstructured) bool {
-		return installedByUs(has) || isCiliumSubstitute(has)
+	crds, err := c.crds.DefinitionsToApply(ctx, report, func(has *unstructured.Unstructured) bool {
+		return crds.InstalledByUs(has) || crds.IsCiliumSubstitute(has)
 	})
 	if err != nil {
 		return err
@@ -95,7 +96,7 @@ func (c *Cluster) createUnrendered(ctx context.Context, p Preparation, report fu
 		return c.PrepareGateway(ctx, report)
 	}
 	if p.TLSInspection {
-		if crds, err = c.crds.grantDefinitionToApply(ctx, report); err != nil {
+		if crds, err = c.crds.GrantDefinitionToApply(ctx, report); err != nil {
 			return err
 		}
 		if err := c.api.apply(ctx, crds, false, false, report); err != nil {
@@ -112,7 +113,7 @@ func (c *apiClient) deleteGatewayClass(ctx context.Context, report func(progress
 	case apierrors.IsNotFound(err):
 	case err != nil:
 		return c.Explain(class, err)
-	case installedByUs(has):
+	case crds.InstalledByUs(has):
 		return c.delete(ctx, class, report)
 	}
 	return nil
@@ -131,14 +132,14 @@ func (c *Cluster) generateAuthority(ctx context.Context, p Preparation, report f
 // PrepareGateway applies Gateway API's CRDs by the same rules as Install, and
 // the GatewayClass.
 func (c *Cluster) PrepareGateway(ctx context.Context, report func(progress.Step)) error {
-	crds, err := c.crds.gatewayDefinitionsToApply(ctx, report)
+	crds, err := c.crds.GatewayDefinitionsToApply(ctx, report)
 	if err != nil {
 		return err
 	}
 	if err := c.api.apply(ctx, crds, false, false, report); err != nil {
 		return err
 	}
-	if err := c.crds.waitForGatewayClassCRD(ctx); err != nil {
+	if err := c.crds.WaitForGatewayClassCRD(ctx); err != nil {
 		return err
 	}
 	return c.api.apply(ctx, []kube.Entry{chart.GatewayClass()}, false, false, report)

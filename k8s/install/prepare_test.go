@@ -16,6 +16,7 @@ import (
 
 	"causeway/internal/dev/testenv"
 	"causeway/k8s/install/internal/chart"
+	"causeway/k8s/install/internal/crds"
 	"causeway/k8s/install/internal/jsontree"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/naming"
@@ -112,7 +113,7 @@ func TestPrepare(t *testing.T) {
 	must(kube.Create(ctx, c.api, chart.NamespaceObject(o.Namespace)))
 	// One CRD is another operator's, and kubectl has applied the rest.
 	const foreign = "serviceimports.multicluster.x-k8s.io"
-	all, err := definitions()
+	all, err := crds.Shared()
 	must(nil, err)
 	for _, e := range all {
 		manager := "kubectl"

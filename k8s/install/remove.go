@@ -8,9 +8,7 @@ import (
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"causeway/internal/kinds"
@@ -183,7 +181,7 @@ func (r *removal) removeRetained(ctx context.Context) (err error) {
 	if r.objects, err = r.c.retainedObjects(ctx, r.o); err != nil {
 		return err
 	}
-	if err := r.c.crds.removeDefinitions(ctx, r.purge, r.report); err != nil {
+	if err := r.c.crds.RemoveDefinitions(ctx, r.purge, r.report); err != nil {
 		return err
 	}
 	if !r.purge {
@@ -274,20 +272,8 @@ func (c *apiClient) delete(ctx context.Context, e kube.Entry, report func(progre
 			return err
 		}
 	}
-	how := metav1.DeletePropagationBackground
-	if slices.Contains([]string{"DaemonSet", "StatefulSet", "Deployment", "Job"}, e.GetKind()) {
-		how = metav1.DeletePropagationForeground // wait for its pods too
-	}
-	err := c.Resource(e).Delete(ctx, e.GetName(), metav1.DeleteOptions{PropagationPolicy: &how})
-	switch {
-	case apierrors.IsNotFound(err):
-		return nil
-	case err != nil:
-		return c.Explain(e, err)
-	}
-	if err := c.watch(ctx, e, func(object *unstructured.Unstructured) (bool, error) {
-		return object == nil, nil
-	}); err != nil {
+
+	if existed, err := c.Remove(ctx, e); err != nil || !existed {
 		return err
 	}
 	report(progress.Step{Object: e.String(), Did: progress.Deleted})

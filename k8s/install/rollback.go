@@ -14,6 +14,7 @@ import (
 	"causeway/internal/kinds"
 	"causeway/internal/version"
 	"causeway/k8s/install/internal/chart"
+	"causeway/k8s/install/internal/crds"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/options"
 	"causeway/k8s/install/progress"
@@ -127,7 +128,7 @@ func (c *Cluster) FinishRollback(ctx context.Context, o options.Options, report 
 	}
 
 	for _, k := range kinds.All.Where(func(k kinds.Kind) bool { return k.Owned() && version.After(k.Since, version.Previous) }) {
-		for _, crd := range c.keepUsed(ctx, []kube.Entry{ownedCRD(k)}, kube.OfKind(k.APIVersion(), k.Name), func(s progress.Step) {
+		for _, crd := range c.keepUsed(ctx, []kube.Entry{crds.OfKind(k)}, kube.OfKind(k.APIVersion(), k.Name), func(s progress.Step) {
 			s.Text = "it has objects, which nothing enforces"
 			report(s)
 		}) {

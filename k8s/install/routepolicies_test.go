@@ -18,6 +18,7 @@ import (
 
 	"causeway/internal/dev/testenv"
 	"causeway/internal/kinds"
+	"causeway/k8s/install/internal/crds"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/sample"
 	"causeway/k8s/install/progress"
@@ -43,7 +44,7 @@ func TestRoutePolicyResource(t *testing.T) {
 	must(err)
 	o := sample.Minimal()
 	quiet := func(progress.Step) {}
-	access, err := kube.Entries(slices.Concat([]runtime.Object{ownedCRD(kinds.Named(routepolicy.Kind)).Unstructured}, controllerAccess(o)))
+	access, err := kube.Entries(slices.Concat([]runtime.Object{crds.OfKind(kinds.Named(routepolicy.Kind)).Unstructured}, controllerAccess(o)))
 	must(err)
 	must(c.api.apply(ctx, access, false, false, quiet))
 	create := func(text string, options metav1.CreateOptions) error {

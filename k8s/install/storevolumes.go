@@ -169,7 +169,7 @@ func (c *apiClient) replaceClaimTemplates(ctx context.Context, wanted kube.Entry
 	}); err != nil {
 		return c.Explain(wanted, err)
 	}
-	if err := c.watch(ctx, wanted, func(now *unstructured.Unstructured) (bool, error) {
+	if err := c.Watch(ctx, wanted, func(now *unstructured.Unstructured) (bool, error) {
 		return now == nil || now.GetUID() != live.GetUID(), nil
 	}); err != nil {
 		return err

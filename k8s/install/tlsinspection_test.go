@@ -7,6 +7,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"causeway/internal/dev/testenv"
+	"causeway/k8s/install/internal/crds"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/sample"
 	"causeway/k8s/install/progress"
@@ -30,13 +31,13 @@ func TestTLSInspectionInstallsOnlyTheGrantCRD(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			crds, err := kube.ParseDocuments(GatewayCRDs())
+			definitions, err := kube.ParseDocuments(GatewayCRDs())
 			if err != nil {
 				t.Fatal(err)
 			}
-			for _, e := range crds {
+			for _, e := range definitions {
 				_, err := c.api.Resource(e).Get(t.Context(), e.GetName(), metav1.GetOptions{})
-				if wanted := e.GetName() == grantCRD; (wanted && err != nil) || (!wanted && !apierrors.IsNotFound(err)) {
+				if wanted := e.GetName() == crds.GrantName; (wanted && err != nil) || (!wanted && !apierrors.IsNotFound(err)) {
 					t.Errorf("getting %s: %v", e, err)
 				}
 			}

@@ -11,9 +11,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
-	"k8s.io/apimachinery/pkg/fields"
 	"k8s.io/apimachinery/pkg/runtime"
-	"k8s.io/apimachinery/pkg/watch"
 	"k8s.io/client-go/rest"
 
 	"causeway/internal/wait"
@@ -212,64 +210,6 @@ func rolloutProgress(object *unstructured.Unstructured) (text string, done bool,
 		return "its controller has not seen it yet", false, nil
 	}
 	return fmt.Sprintf("%d of %d pods updated, %d ready", updated, want, ready), updated >= want && ready >= want, nil
-}
-
-// watch calls seen with an object's current state and with every change, until
-// seen returns done or an error, or ctx ends. It passes nil if the object does
-// not exist.
-func (c *apiClient) watch(
-	ctx context.Context, e kube.Entry, seen func(*unstructured.Unstructured) (done bool, err error),
-) error {
-	only := metav1.ListOptions{FieldSelector: fields.OneTermEqualSelector("metadata.name", e.GetName()).String()}
-	for {
-		list, err := c.Resource(e).List(ctx, only)
-		if err != nil {
-			return c.Explain(e, err)
-		}
-		var object *unstructured.Unstructured
-		if len(list.Items) > 0 {
-			object = &list.Items[0]
-		}
-		if done, err := seen(object); done || err != nil {
-			return err
-		}
-		from := only
-		from.ResourceVersion = list.GetResourceVersion()
-		w, err := c.Resource(e).Watch(ctx, from)
-		if err != nil {
-			return c.Explain(e, err)
-		}
-		done, err := follow(w, seen)
-		w.Stop()
-		if done || err != nil {
-			return err
-		}
-		if ctx.Err() != nil {
-			return ctx.Err()
-		}
-	}
-}
-
-// follow passes a watch's events to seen, until seen is done or the watch expires.
-func follow(w watch.Interface, seen func(*unstructured.Unstructured) (bool, error)) (done bool, err error) {
-	for event := range w.ResultChan() {
-		object, ok := event.Object.(*unstructured.Unstructured)
-		switch {
-		case event.Type == watch.Error:
-			if err := apierrors.FromObject(event.Object); !apierrors.IsResourceExpired(err) && !apierrors.IsGone(err) {
-				return false, err
-			}
-			return false, nil
-		case event.Type == watch.Bookmark || !ok:
-			continue
-		case event.Type == watch.Deleted:
-			object = nil
-		}
-		if done, err := seen(object); done || err != nil {
-			return done, err
-		}
-	}
-	return false, nil
 }
 
 // warningsOf returns the latest warning for each object in a namespace.

@@ -1,5 +1,5 @@
 // Package crds has the definitions of other projects' kinds that Causeway serves,
-// and builds the schemas of Cilium's. Package install decides which to apply.
+// builds the schemas of Cilium's, and decides which to apply or delete.
 package crds
 
 import (

@@ -1,4 +1,4 @@
-package install
+package crds
 
 import (
 	"context"
@@ -12,18 +12,14 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
 	"causeway/k8s/install/internal/chart"
-	"causeway/k8s/install/internal/crds"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/naming"
 	"causeway/k8s/install/progress"
 	"causeway/lb/gateway"
 )
 
-// GatewayCRDs returns Gateway API's CRDs, from its experimental channel, as YAML
-// documents. Some are too large for client-side apply.
-func GatewayCRDs() []byte { return crds.Gateway() }
-
-const bundleVersionAnnotation = naming.GatewayGroup + "/bundle-version"
+// BundleVersionAnnotation has the release of Gateway API that a CRD belongs to.
+const BundleVersionAnnotation = naming.GatewayGroup + "/bundle-version"
 
 // TLSRoute's validation rules call isIP, which older API servers lack.
 const (
@@ -31,9 +27,9 @@ const (
 	tlsRouteSince = "1.31.0"
 )
 
-// gatewayDefinitionsToApply is definitionsToApply for Gateway API's CRDs.
-func (m crdManager) gatewayDefinitionsToApply(ctx context.Context, report func(progress.Step)) ([]kube.Entry, error) {
-	all, err := kube.ParseDocuments(GatewayCRDs())
+// GatewayDefinitionsToApply is definitionsToApply for Gateway API's CRDs.
+func (m Manager) GatewayDefinitionsToApply(ctx context.Context, report func(progress.Step)) ([]kube.Entry, error) {
+	all, err := kube.ParseDocuments(Gateway())
 	if err != nil {
 		return nil, err
 	}
@@ -44,16 +40,16 @@ func (m crdManager) gatewayDefinitionsToApply(ctx context.Context, report func(p
 		})
 		all = slices.DeleteFunc(all, func(e kube.Entry) bool { return e.GetName() == tlsRouteCRD })
 	}
-	return m.applicable(ctx, all, report, installedByUs)
+	return m.applicable(ctx, all, report, InstalledByUs)
 }
 
-// waitForGatewayClassCRD returns when GatewayClasses can be created.
-func (m crdManager) waitForGatewayClassCRD(ctx context.Context) error {
+// WaitForGatewayClassCRD returns when GatewayClasses can be created.
+func (m Manager) WaitForGatewayClassCRD(ctx context.Context) error {
 	crd := kube.OfKind("apiextensions.k8s.io/v1", "CustomResourceDefinition")
 	crd.SetName("gatewayclasses." + naming.GatewayGroup)
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
 	defer cancel()
-	err := m.api.watch(ctx, crd, func(has *unstructured.Unstructured) (bool, error) {
+	err := m.api.Watch(ctx, crd, func(has *unstructured.Unstructured) (bool, error) {
 		if has == nil {
 			return false, errors.New("it was deleted")
 		}
@@ -75,7 +71,7 @@ func (m crdManager) waitForGatewayClassCRD(ctx context.Context) error {
 
 // otherGatewayClass returns the name of a GatewayClass of another controller, or
 // "". That controller depends on the CRDs, whoever installed them.
-func (m crdManager) otherGatewayClass(ctx context.Context) (string, error) {
+func (m Manager) otherGatewayClass(ctx context.Context) (string, error) {
 	classes, err := m.api.Resource(chart.GatewayClass()).List(ctx, metav1.ListOptions{})
 	if apierrors.IsNotFound(err) {
 		return "", nil
@@ -93,8 +89,8 @@ func (m crdManager) otherGatewayClass(ctx context.Context) (string, error) {
 }
 
 // removeGatewayDefinitions deletes, with purge, the CRDs that only Causeway uses.
-func (m crdManager) removeGatewayDefinitions(ctx context.Context, purge bool, report func(progress.Step)) error {
-	all, err := kube.ParseDocuments(GatewayCRDs())
+func (m Manager) removeGatewayDefinitions(ctx context.Context, purge bool, report func(progress.Step)) error {
+	all, err := kube.ParseDocuments(Gateway())
 	if err != nil {
 		return err
 	}

@@ -1,4 +1,4 @@
-package install
+package crds
 
 import (
 	"maps"
@@ -11,17 +11,18 @@ import (
 	"causeway/k8s/install/internal/naming"
 )
 
-// ownedCRDs are ordinary objects of the installation, unlike the other CRDs: nobody
+// Owned returns the CRDs that are ordinary objects of the installation: nobody
 // else can own them, and their kinds can be applied right after a chart. They depend
 // on no option, because turning that off would delete the users' objects.
-func ownedCRDs() (crds []runtime.Object) {
+func Owned() (crds []runtime.Object) {
 	for _, k := range kinds.All.Where(kinds.Kind.Owned) {
-		crds = append(crds, ownedCRD(k).Unstructured)
+		crds = append(crds, OfKind(k).Unstructured)
 	}
 	return crds
 }
 
-func ownedCRD(k kinds.Kind) kube.Entry {
+// OfKind returns the CRD of one of Causeway's own kinds.
+func OfKind(k kinds.Kind) kube.Entry {
 	all, err := kube.ParseDocuments(k.Definition())
 	utilruntime.Must(err) // It is embedded.
 	crd := all[0]

@@ -1,4 +1,4 @@
-package install
+package crds
 
 import (
 	"bytes"
@@ -16,7 +16,6 @@ import (
 	"k8s.io/apimachinery/pkg/util/version"
 	"sigs.k8s.io/mcs-api/config/crd"
 
-	"causeway/k8s/install/internal/crds"
 	"causeway/k8s/install/internal/detect"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/sweep"
@@ -24,38 +23,34 @@ import (
 	"causeway/k8s/relay"
 )
 
-// crdManager decides which CRDs to apply or delete. Most are shared with other
+// Manager decides which CRDs to apply or delete. Most are shared with other
 // software, which may own them.
-type crdManager struct {
-	api      *apiClient
+type Manager struct {
+	api      *kube.Client
 	detector detect.Detector
 }
 
-// definitions returns [CRDs] as separate entries.
-func definitions() ([]kube.Entry, error) { return kube.ParseDocuments(CRDs()) }
+// NewManager returns a manager for a cluster.
+func NewManager(api *kube.Client) Manager { return Manager{api, detect.New(api)} }
 
-// CRDs is like the function CRDs, but omits and reports those that other
-// software has installed in this cluster, or that are newer there.
-func (c *Cluster) CRDs(ctx context.Context, report func(progress.Step)) ([]byte, error) {
-	apply, err := c.crds.definitionsToApply(ctx, report, func(has *unstructured.Unstructured) bool {
-		if strings.HasSuffix(has.GetName(), ciliumSuffix) {
-			return isCiliumSubstitute(has)
-		}
-		return kube.SpecManagedBy(has, kube.FieldManager, "kubectl")
-	})
-	if err != nil {
-		return nil, err
+func (m Manager) delete(ctx context.Context, crd kube.Entry, report func(progress.Step)) error {
+	if existed, err := m.api.Remove(ctx, crd); err != nil || !existed {
+		return err
 	}
-	return kube.Documents(apply)
+	report(progress.Step{Object: crd.String(), Did: progress.Deleted})
+	return nil
 }
 
-// definitionsToApply returns the CRDs to create or update, and reports the rest.
+// Shared returns [All] as separate entries.
+func Shared() ([]kube.Entry, error) { return kube.ParseDocuments(All()) }
+
+// DefinitionsToApply returns the CRDs to create or update, and reports the rest.
 // Those outside Causeway's own API group are shared with other software, so an
 // existing one is only updated if ours accepts it.
-func (m crdManager) definitionsToApply(
+func (m Manager) DefinitionsToApply(
 	ctx context.Context, report func(progress.Step), ours func(*unstructured.Unstructured) bool,
 ) ([]kube.Entry, error) {
-	all, err := definitions()
+	all, err := Shared()
 	if err != nil {
 		return nil, err
 	}
@@ -65,7 +60,7 @@ func (m crdManager) definitionsToApply(
 	return m.applicable(ctx, all, report, ours)
 }
 
-func (m crdManager) applicable(
+func (m Manager) applicable(
 	ctx context.Context, all []kube.Entry, report func(progress.Step), ours func(*unstructured.Unstructured) bool,
 ) (apply []kube.Entry, err error) {
 	for _, e := range all {
@@ -86,15 +81,15 @@ func (m crdManager) applicable(
 	return apply, nil
 }
 
-// removeDefinitions deletes or reports Causeway's CRDs on uninstall. Deleting a
+// RemoveDefinitions deletes or reports Causeway's CRDs on uninstall. Deleting a
 // CRD deletes its objects, so that requires purge unless there are none. MCS-API's
 // CRDs always require it, since CoreDNS may not become ready without them.
-func (m crdManager) removeDefinitions(ctx context.Context, purge bool, report func(progress.Step)) error {
-	all, err := definitions()
+func (m Manager) RemoveDefinitions(ctx context.Context, purge bool, report func(progress.Step)) error {
+	all, err := Shared()
 	if err != nil {
 		return err
 	}
-	user, err := sweep.New(m.api.Client, report).MCSUser(ctx)
+	user, err := sweep.New(m.api, report).MCSUser(ctx)
 	if err != nil {
 		return err
 	}
@@ -107,7 +102,7 @@ func (m crdManager) removeDefinitions(ctx context.Context, purge bool, report fu
 			case apierrors.IsNotFound(err):
 			case err != nil:
 				return m.api.Explain(e, err)
-			case purge || installedByUs(has):
+			case purge || InstalledByUs(has):
 				report(progress.Step{Object: e.String(), Did: progress.Left, Text: user + " uses MCS-API"})
 			}
 		}
@@ -118,7 +113,7 @@ func (m crdManager) removeDefinitions(ctx context.Context, purge bool, report fu
 	return m.removeGatewayDefinitions(ctx, purge, report)
 }
 
-func (m crdManager) removeEach(ctx context.Context, all []kube.Entry, purge bool, report func(progress.Step)) error {
+func (m Manager) removeEach(ctx context.Context, all []kube.Entry, purge bool, report func(progress.Step)) error {
 	for _, e := range all {
 		has, err := m.api.Resource(e).Get(ctx, e.GetName(), metav1.GetOptions{})
 		switch {
@@ -126,13 +121,13 @@ func (m crdManager) removeEach(ctx context.Context, all []kube.Entry, purge bool
 			continue
 		case err != nil:
 			return m.api.Explain(e, err)
-		case inOwnGroup(has), purge && installedByUs(has) && onlyManagedByUs(has):
-			err = m.api.delete(ctx, e, report)
-		case isCiliumSubstitute(has):
+		case inOwnGroup(has), purge && InstalledByUs(has) && onlyManagedByUs(has):
+			err = m.delete(ctx, e, report)
+		case IsCiliumSubstitute(has):
 			err = m.removeIfUnused(ctx, e, report)
-		case installedByUs(has) && onlyManagedByUs(has):
+		case InstalledByUs(has) && onlyManagedByUs(has):
 			report(progress.Step{Object: e.String(), Did: progress.Left, Text: "--purge deletes it"})
-		case installedByUs(has):
+		case InstalledByUs(has):
 			report(progress.Step{Object: e.String(), Did: progress.Left, Text: "other software has labeled or annotated it"})
 		}
 		if err != nil {
@@ -144,11 +139,11 @@ func (m crdManager) removeEach(ctx context.Context, all []kube.Entry, purge bool
 
 // removeIfUnused deletes a cilium.io CRD that has no objects, or else warns.
 // Before 1.18, Cilium's operator fails on a CiliumCIDRGroup stored as v2.
-func (m crdManager) removeIfUnused(ctx context.Context, e kube.Entry, report func(progress.Step)) error {
+func (m Manager) removeIfUnused(ctx context.Context, e kube.Entry, report func(progress.Step)) error {
 	resource := schema.ParseGroupResource(e.GetName()).WithVersion("v2")
 	objects, err := m.api.Dynamic.Resource(resource).List(ctx, metav1.ListOptions{Limit: 1})
 	if err == nil && len(objects.Items) == 0 {
-		return m.api.delete(ctx, e, report)
+		return m.delete(ctx, e, report)
 	}
 	reason := "it still has objects"
 	if err != nil {
@@ -160,20 +155,22 @@ func (m crdManager) removeIfUnused(ctx context.Context, e kube.Entry, report fun
 	return nil
 }
 
-const ciliumSuffix = ".cilium.io"
+// CiliumSuffix ends the names of the CRDs in the API group of Cilium.
+const CiliumSuffix = ".cilium.io"
 
 func inOwnGroup(o *unstructured.Unstructured) bool {
 	return strings.HasSuffix(o.GetName(), "."+relay.Group)
 }
 
-// isCiliumSubstitute reports whether a CRD is Causeway's version of a Cilium CRD,
+// IsCiliumSubstitute reports whether a CRD is Causeway's version of a Cilium CRD,
 // whichever tool applied it. Their schemas all mention Causeway.
-func isCiliumSubstitute(o *unstructured.Unstructured) bool {
+func IsCiliumSubstitute(o *unstructured.Unstructured) bool {
 	spec, err := json.Marshal(o.Object["spec"])
-	return err == nil && strings.HasSuffix(o.GetName(), ciliumSuffix) && bytes.Contains(spec, []byte("Causeway"))
+	return err == nil && strings.HasSuffix(o.GetName(), CiliumSuffix) && bytes.Contains(spec, []byte("Causeway"))
 }
 
-func installedByUs(o *unstructured.Unstructured) bool {
+// InstalledByUs reports whether the installer has applied an object.
+func InstalledByUs(o *unstructured.Unstructured) bool {
 	return kube.SpecManagedBy(o, kube.FieldManager)
 }
 
@@ -189,7 +186,7 @@ func onlyManagedByUs(o *unstructured.Unstructured) bool {
 func newer(a, b *unstructured.Unstructured) bool {
 	release := func(o *unstructured.Unstructured) *version.Version {
 		v, err := version.ParseGeneric(cmp.Or(o.GetLabels()[crd.ReleaseVersionLabel],
-			o.GetAnnotations()[bundleVersionAnnotation]))
+			o.GetAnnotations()[BundleVersionAnnotation]))
 		if err != nil {
 			return version.MustParseGeneric("0.0")
 		}
@@ -198,20 +195,15 @@ func newer(a, b *unstructured.Unstructured) bool {
 	return release(b).LessThan(release(a))
 }
 
-// CRDs returns the CRDs as YAML documents: the upstream MCS-API ServiceExport
-// and ServiceImport, Cilium's policy and Envoy kinds, and the resources that relay
-// agent connections through the API server.
-func CRDs() []byte { return crds.All() }
-
 // withoutCiliumCRDs removes the cilium.io CRDs if the cluster runs Cilium. Its
 // operator owns them, even those that it has not created.
-func (m crdManager) withoutCiliumCRDs(ctx context.Context, all []kube.Entry, report func(progress.Step)) ([]kube.Entry, error) {
+func (m Manager) withoutCiliumCRDs(ctx context.Context, all []kube.Entry, report func(progress.Step)) ([]kube.Entry, error) {
 	found, err := m.detector.FindCilium(ctx)
 	if found == nil {
 		return all, err
 	}
 	return slices.DeleteFunc(all, func(e kube.Entry) bool {
-		theirs := strings.HasSuffix(e.GetName(), ciliumSuffix)
+		theirs := strings.HasSuffix(e.GetName(), CiliumSuffix)
 		if theirs {
 			report(progress.Step{Object: e.String(), Did: progress.Left, Text: "managed by Cilium"})
 		}
