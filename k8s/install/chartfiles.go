@@ -7,7 +7,9 @@ import (
 
 	"causeway/internal/version"
 	"causeway/k8s/install/internal/chart"
+	"causeway/k8s/install/internal/crds"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/internal/sweep"
 	"causeway/k8s/install/internal/valuesfile"
 	"causeway/k8s/install/options"
 	"causeway/k8s/install/rbac"
@@ -59,7 +61,7 @@ func GeneratedChartFiles() (map[string][]byte, error) {
 
 // ownedCRDTemplate returns the CRDs that are ordinary objects of the chart.
 func ownedCRDTemplate() ([]byte, error) {
-	all, err := kube.Entries(ownedCRDs())
+	all, err := kube.Entries(crds.Owned())
 	if err != nil {
 		return nil, err
 	}
@@ -69,7 +71,7 @@ func ownedCRDTemplate() ([]byte, error) {
 
 // addTables adds the parts of objects that follow from tables in Go.
 func addTables(files map[string][]byte) error {
-	shared, err := definitions()
+	shared, err := crds.Shared()
 	if err != nil {
 		return err
 	}
@@ -84,7 +86,7 @@ func addTables(files map[string][]byte) error {
 		"controller-rules":    rbac.Controller(false),
 		"gateway-rules":       rbac.Gateway(),
 		"closure-rules":       closureRules(),
-		"sweep-rules":         sweeperRules(),
+		"sweep-rules":         sweep.Rules(),
 		"crd-names":           crdNames,
 		"gateway-crd-names":   rbac.GatewayCRDNames(),
 		"agent-affinity":      supportedNodeAffinity(),

@@ -19,7 +19,9 @@ import (
 	"causeway/internal/cilium"
 	"causeway/internal/kinds"
 	"causeway/k8s"
+	"causeway/k8s/install/internal/detect"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/internal/sweep"
 	"causeway/k8s/install/options"
 	"causeway/k8s/install/progress"
 	"causeway/k8s/watch"
@@ -27,8 +29,8 @@ import (
 )
 
 // checkCiliumMCS accepts Cilium's MCS-API only in standby, where agents yield to it.
-func (pf preflight) checkCiliumMCS(ctx context.Context, o options.Options, a *ciliumAgents) error {
-	if !watch.CiliumEnables(cilium.MCSKey, a.config, corev1.PodSpec{}) {
+func (pf preflight) checkCiliumMCS(ctx context.Context, o options.Options, a *detect.CiliumAgents) error {
+	if !watch.CiliumEnables(cilium.MCSKey, a.Config, corev1.PodSpec{}) {
 		return nil
 	}
 	if !o.Standby {
@@ -76,12 +78,12 @@ type CiliumImport struct {
 // ReadCiliumOperator returns an empty state for a cluster without Cilium.
 func ReadCiliumOperator(ctx context.Context, c *Cluster) (*CiliumOperator, error) {
 	m := &CiliumOperator{api: c.api}
-	found, err := c.detector.findCilium(ctx)
+	found, err := c.detector.FindCilium(ctx)
 	if found == nil {
 		return m, err
 	}
 
-	m.HasMCS = watch.CiliumEnables(cilium.MCSKey, found.config, corev1.PodSpec{})
+	m.HasMCS = watch.CiliumEnables(cilium.MCSKey, found.Config, corev1.PodSpec{})
 	err = errors.Join(m.readOperator(ctx, found), m.readImports(ctx))
 	if err != nil && (m.HasMCS || !apierrors.IsForbidden(err)) {
 		return nil, fmt.Errorf("reading Cilium's operator and ServiceImports: %w", err)
@@ -90,7 +92,7 @@ func ReadCiliumOperator(ctx context.Context, c *Cluster) (*CiliumOperator, error
 }
 
 // readOperator reads pods, because one may outlast a change of the Deployment.
-func (m *CiliumOperator) readOperator(ctx context.Context, a *ciliumAgents) error {
+func (m *CiliumOperator) readOperator(ctx context.Context, a *detect.CiliumAgents) error {
 	pods, err := kube.List[corev1.Pod](ctx, m.api, a.Namespace, metav1.ListOptions{
 		LabelSelector: "io.cilium/app=operator", FieldSelector: "status.phase!=Failed,status.phase!=Succeeded",
 	})
@@ -99,7 +101,7 @@ func (m *CiliumOperator) readOperator(ctx context.Context, a *ciliumAgents) erro
 	}
 
 	for _, key := range []string{cilium.MCSKey, cilium.SyncKey} {
-		if slices.ContainsFunc(pods, func(pod corev1.Pod) bool { return watch.CiliumEnables(key, a.config, pod.Spec) }) {
+		if slices.ContainsFunc(pods, func(pod corev1.Pod) bool { return watch.CiliumEnables(key, a.Config, pod.Spec) }) {
 			m.Running = append(m.Running, key)
 		}
 	}
@@ -146,8 +148,8 @@ func describeImport(o *v1beta1.ServiceImport, services map[lb.Name]*corev1.Servi
 	return i
 }
 
-func (m *CiliumOperator) eachImport(ctx context.Context, visit visitor) error {
-	return sweeper{api: m.api}.each(ctx, query{kind: kinds.Named(v1beta1.ServiceImportKindName)}, visit)
+func (m *CiliumOperator) eachImport(ctx context.Context, visit sweep.Visitor) error {
+	return sweep.New(m.api.Client, nil).Each(ctx, sweep.Query{Kind: kinds.Named(v1beta1.ServiceImportKindName)}, visit)
 }
 
 // Release marks Cilium's ServiceImports as Causeway's, whose leader then adopts them.
@@ -159,7 +161,7 @@ func (m *CiliumOperator) Release(ctx context.Context) error {
 		}
 
 		annotations := o.GetAnnotations()
-		annotations[annotationDerived] = derivedName(o, o.GetName())
+		annotations[sweep.AnnotationDerived] = sweep.DerivedName(o, o.GetName())
 		delete(annotations, cilium.FamiliesAnnotation)
 		o.SetAnnotations(annotations)
 
@@ -183,17 +185,17 @@ func (m *CiliumOperator) Release(ctx context.Context) error {
 // headless derived Services, and its EndpointSlices of exported and remote pods. It leaves
 // them behind even when ClusterMesh is disabled. Causeway has its own.
 func (m *CiliumOperator) RemoveStale(ctx context.Context) error {
-	s := sweeper{m.api, func(progress.Step) {}}
-	services := query{kind: kinds.Named("Service"), labels: v1beta1.LabelServiceName}
-	copies := query{
-		kind:   kinds.Named("EndpointSlice"),
-		labels: fmt.Sprintf("%s in (%s,%s)", discoveryv1.LabelManagedBy, cilium.ExportManager, cilium.MirrorManager),
+	s := sweep.New(m.api.Client, func(progress.Step) {})
+	services := sweep.Query{Kind: kinds.Named("Service"), Labels: v1beta1.LabelServiceName}
+	copies := sweep.Query{
+		Kind:   kinds.Named("EndpointSlice"),
+		Labels: fmt.Sprintf("%s in (%s,%s)", discoveryv1.LabelManagedBy, cilium.ExportManager, cilium.MirrorManager),
 	}
 
 	return errors.Join(
-		s.deleteAll(ctx, services, "", func(o *unstructured.Unstructured) bool {
+		s.DeleteAll(ctx, services, "", func(o *unstructured.Unstructured) bool {
 			name := lb.Name{Namespace: o.GetNamespace(), Name: o.GetName()}
 			return slices.ContainsFunc(m.Imports, func(i CiliumImport) bool { return i.Service == name && i.Headless })
 		}),
-		s.deleteAll(ctx, copies, "", nil))
+		s.DeleteAll(ctx, copies, "", nil))
 }

@@ -4,15 +4,17 @@ import (
 	"k8s.io/client-go/rest"
 
 	"causeway/k8s/install/internal/clustername"
+	"causeway/k8s/install/internal/crds"
+	"causeway/k8s/install/internal/detect"
 	"causeway/k8s/install/internal/kube"
 )
 
 // Cluster is a client for a Kubernetes cluster's API server.
 type Cluster struct {
 	api       *apiClient
-	detector  detector
+	detector  detect.Detector
 	preflight *preflight // a pointer keeps Cluster comparable
-	crds      crdManager
+	crds      crds.Manager
 	rollouts  rolloutWaiter
 }
 
@@ -24,9 +26,9 @@ func Open(cfg *rest.Config) (*Cluster, error) {
 	}
 
 	api := &apiClient{client}
-	det := detector{api}
+	det := detect.New(client)
 	return &Cluster{
-		api: api, detector: det, preflight: &preflight{api, det, api.installed}, crds: crdManager{api, det},
+		api: api, detector: det, preflight: &preflight{api, det, api.installed}, crds: crds.NewManager(client),
 		rollouts: rolloutWaiter{api},
 	}, nil
 }

@@ -7,7 +7,9 @@ import (
 	"helm.sh/helm/v3/pkg/chartutil"
 	"sigs.k8s.io/yaml"
 
+	"causeway/k8s/install/internal/detect"
 	"causeway/k8s/install/internal/jsontree"
+	"causeway/k8s/install/internal/kubetest"
 	"causeway/k8s/install/internal/naming"
 	"causeway/k8s/install/internal/sample"
 	"causeway/k8s/install/options"
@@ -74,7 +76,7 @@ func TestSetupJobAcceptsWhatHelmPasses(t *testing.T) {
 		if err == nil {
 			err = r.Check()
 		}
-		if got := jsontree.Text(decoded[any](t, storedOf(t, r.Options))); err != nil || !strings.Contains(got, want) {
+		if got := jsontree.Text(kubetest.Decoded[any](t, storedOf(t, r.Options))); err != nil || !strings.Contains(got, want) {
 			t.Errorf("%s: error %v, or no %s in %s", values, err, want, got)
 		}
 		if strings.Contains(jsontree.Text(objects), "hunter2") {
@@ -88,7 +90,7 @@ func TestChartFindsThePluginDirectoryOfGKE(t *testing.T) {
 		chartutil.DefaultCapabilities.KubeVersion = v
 	}(chartutil.DefaultCapabilities.KubeVersion)
 	chartutil.DefaultCapabilities.KubeVersion.Version = "v1.31.5-gke.1169000"
-	for values, want := range map[string]string{"": gkeBinDir, "cni: {binDir: /opt/cni/bin}": options.DefaultCNIBinDir} {
+	for values, want := range map[string]string{"": detect.GKEBinDir, "cni: {binDir: /opt/cni/bin}": options.DefaultCNIBinDir} {
 		objects, err := renderWith(t, sample.Minimal(), values)
 		if err != nil {
 			t.Fatal(err)

@@ -26,7 +26,10 @@ import (
 	"causeway/k8s/etcdkeeper"
 	"causeway/k8s/etcdkeeper/plan"
 	"causeway/k8s/install/internal/chart"
+	"causeway/k8s/install/internal/crds"
+	"causeway/k8s/install/internal/detect"
 	"causeway/k8s/install/internal/jsontree"
+	"causeway/k8s/install/internal/kubetest"
 	"causeway/k8s/install/internal/naming"
 	"causeway/k8s/install/internal/sample"
 	"causeway/k8s/install/options"
@@ -49,7 +52,7 @@ func objectOf[T any](t *testing.T, o options.Options, kind, name string) *T {
 
 	for _, e := range all {
 		if e.GetKind() == kind && e.GetName() == name {
-			return new(decoded[T](t, jsontree.Text(e.Object)))
+			return new(kubetest.Decoded[T](t, jsontree.Text(e.Object)))
 		}
 	}
 	t.Fatalf("there is no %s %s", kind, name)
@@ -65,7 +68,7 @@ func podOf(t *testing.T, o options.Options, component string) corev1.PodTemplate
 	}
 
 	for _, object := range workloads {
-		workload := decoded[struct {
+		workload := kubetest.Decoded[struct {
 			Spec struct{ Template corev1.PodTemplateSpec }
 		}](t, jsontree.Text(object))
 		if workload.Spec.Template.Labels[naming.LabelComponent] == component {
@@ -134,7 +137,7 @@ func TestTemplatesAgreeWithTheConstants(t *testing.T) {
 	for _, constant := range []any{
 		AgentName, StoreName, ControllerName, AuthorityName, OptionsName, DNSName, WorkloadCAName, UIFlowsProxy,
 		ReaderName, OperatorName, quotaName, mirrorRoleName, networkConditionName, ExternalCIDRsEnv, EnvStage,
-		path.Dir(ControllerSocket), options.DefaultCNIBinDir, options.DefaultCNIConfDir, gkeBinDir, detectedKey, grantCRD,
+		path.Dir(ControllerSocket), options.DefaultCNIBinDir, options.DefaultCNIConfDir, detect.GKEBinDir, detectedKey, crds.GrantName,
 		installopt.DefaultImage, installopt.SecretsDir, helmvalues.DetectedEnv, api.DefaultSocket,
 		ports.VXLAN, ports.WireGuard, ports.WireGuard2, ports.PolicyProxy, ports.Hubble, ports.UIAgent, ports.OIDC, ports.GlobalDNS,
 		watch.TransitService, watch.GlobalDNSService, nodeauth.TrustBundleName, nodeauth.FederationName, nodeauth.RevokedNodesName,
@@ -152,6 +155,15 @@ func TestTemplatesAgreeWithTheConstants(t *testing.T) {
 	}
 }
 
+func storedOf(t *testing.T, o options.Options) string {
+	t.Helper()
+	object, err := o.ConfigMap()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return object.Data[options.StoredKey]
+}
+
 func TestAgentsRestartWhenTheirConfigurationChanges(t *testing.T) {
 	hash := func(o options.Options) string {
 		return podOf(t, o, naming.AgentComponent).Annotations["causeway.io/config"]
@@ -167,13 +179,4 @@ func TestAgentsRestartWhenTheirConfigurationChanges(t *testing.T) {
 	if hash(o) == before {
 		t.Error("the configuration has changed without the hash")
 	}
-}
-
-func storedOf(t *testing.T, o options.Options) string {
-	t.Helper()
-	object, err := o.ConfigMap()
-	if err != nil {
-		t.Fatal(err)
-	}
-	return object.Data[options.StoredKey]
 }

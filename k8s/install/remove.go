@@ -8,9 +8,7 @@ import (
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"causeway/internal/kinds"
@@ -18,6 +16,7 @@ import (
 	"causeway/k8s/install/internal/chart"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/naming"
+	"causeway/k8s/install/internal/sweep"
 	"causeway/k8s/install/options"
 	"causeway/k8s/install/progress"
 )
@@ -54,14 +53,14 @@ func (c *Cluster) Remove(ctx context.Context, o *options.Options, purge bool, re
 	}
 	r := &removal{
 		c: c, o: o, purge: purge, report: report, namespace: all[0], options: all[1], objects: all[2:],
-		sweep: sweeper{c.api, report},
+		sweep: sweep.New(c.api.Client, report),
 		nodes: &nodeCleaner{api: c.api, rollouts: c.rollouts, o: *o, report: report},
 	}
 	slices.Reverse(r.objects)
 	defer r.nodes.releasePods(ctx)()
 	for _, step := range []func(context.Context) error{
 		// A node whose agent never started has the taint, and may fail to be cleaned too.
-		r.prepare, r.stopWriters, r.nodes.removeTaints, r.sweep.removeMirrors, r.cleanNodes, r.sweep.resetStatuses,
+		r.prepare, r.stopWriters, r.nodes.removeTaints, r.sweep.RemoveMirrors, r.cleanNodes, r.sweep.ResetStatuses,
 		r.removeRetained,
 	} {
 		if err := step(ctx); err != nil {
@@ -78,7 +77,7 @@ type removal struct {
 	o      *options.Options
 	purge  bool
 	report func(progress.Step)
-	sweep  sweeper
+	sweep  sweep.Sweeper
 	nodes  *nodeCleaner
 
 	namespace, options kube.Entry
@@ -182,7 +181,7 @@ func (r *removal) removeRetained(ctx context.Context) (err error) {
 	if r.objects, err = r.c.retainedObjects(ctx, r.o); err != nil {
 		return err
 	}
-	if err := r.c.crds.removeDefinitions(ctx, r.purge, r.report); err != nil {
+	if err := r.c.crds.RemoveDefinitions(ctx, r.purge, r.report); err != nil {
 		return err
 	}
 	if !r.purge {
@@ -194,7 +193,7 @@ func (r *removal) removeRetained(ctx context.Context) (err error) {
 	if err := r.delete(ctx, func(kube.Entry) bool { return true }); err != nil {
 		return err
 	}
-	if err := r.sweep.purgeStrays(ctx, r.o.Namespace); err != nil {
+	if err := r.sweep.PurgeStrays(ctx, r.o.Namespace); err != nil {
 		return err
 	}
 	return r.removeNamespace(ctx)
@@ -206,7 +205,7 @@ func (r *removal) removeNamespace(ctx context.Context) error {
 	if namespace == nil {
 		return err
 	}
-	why, err := r.sweep.whyShared(ctx, namespace)
+	why, err := r.sweep.WhyShared(ctx, namespace)
 	if err != nil {
 		return err
 	}
@@ -217,9 +216,9 @@ func (r *removal) removeNamespace(ctx context.Context) error {
 		last = r.options
 		kept = namespace.Name
 	}
-	err = r.sweep.purgeEvents(ctx, kept, r.nodes.complete)
+	err = r.sweep.PurgeEvents(ctx, kept, r.nodes.complete)
 	if err == nil && kept != "" {
-		err = r.sweep.releaseNamespace(ctx, kept)
+		err = r.sweep.ReleaseNamespace(ctx, kept)
 	}
 	switch {
 	case err != nil || namespace.DeletionTimestamp != nil:
@@ -230,7 +229,7 @@ func (r *removal) removeNamespace(ctx context.Context) error {
 		})
 		err = r.c.markPurged(ctx)
 	default:
-		err = r.sweep.releaseNamespace(ctx, metav1.NamespaceSystem)
+		err = r.sweep.ReleaseNamespace(ctx, metav1.NamespaceSystem)
 	}
 	if err != nil {
 		return err
@@ -273,20 +272,8 @@ func (c *apiClient) delete(ctx context.Context, e kube.Entry, report func(progre
 			return err
 		}
 	}
-	how := metav1.DeletePropagationBackground
-	if slices.Contains([]string{"DaemonSet", "StatefulSet", "Deployment", "Job"}, e.GetKind()) {
-		how = metav1.DeletePropagationForeground // wait for its pods too
-	}
-	err := c.Resource(e).Delete(ctx, e.GetName(), metav1.DeleteOptions{PropagationPolicy: &how})
-	switch {
-	case apierrors.IsNotFound(err):
-		return nil
-	case err != nil:
-		return c.Explain(e, err)
-	}
-	if err := c.watch(ctx, e, func(object *unstructured.Unstructured) (bool, error) {
-		return object == nil, nil
-	}); err != nil {
+
+	if existed, err := c.Remove(ctx, e); err != nil || !existed {
 		return err
 	}
 	report(progress.Step{Object: e.String(), Did: progress.Deleted})

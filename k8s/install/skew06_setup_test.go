@@ -11,6 +11,7 @@ import (
 
 	"causeway/internal/dev/testenv"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/internal/kubetest"
 	"causeway/k8s/install/internal/sample"
 	"causeway/k8s/install/options"
 	"causeway/k8s/install/progress"
@@ -25,16 +26,16 @@ func TestSetupNamesWhatAnUpgradeCloses(t *testing.T) {
 	o.Encryption = ""
 	o.PodCIDRs = nil
 	o.ServiceCIDRs = nil
-	const detect = "routeByAddress: ''\n"
-	r.upgrade(o, detect)
+	const autoRouting = "routeByAddress: ''\n"
+	r.upgrade(o, autoRouting)
 	r.startMembers(true, 0, 1, 2)
 	r.recordVoters()
 
-	deny := kube.Entry{Unstructured: &unstructured.Unstructured{Object: decoded[map[string]any](t, `{
+	deny := kube.Entry{Unstructured: &unstructured.Unstructured{Object: kubetest.Decoded[map[string]any](t, `{
 		apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {name: deny, namespace: default},
 		spec: {endpointSelector: {}, ingressDeny: [{fromEntities: [cluster]}]}}`)}}
 	r.must(r.admin.api.Resource(deny).Create(t.Context(), deny.Unstructured, metav1.CreateOptions{}))
-	probed := decoded[corev1.Pod](t, `{metadata: {name: cart, namespace: default},
+	probed := kubetest.Decoded[corev1.Pod](t, `{metadata: {name: cart, namespace: default},
 		spec: {containers: [{name: cart, image: cart, livenessProbe: {tcpSocket: {port: 9000}}}]}}`)
 	r.must(kube.Create(t.Context(), r.admin.api, &probed))
 
@@ -42,9 +43,9 @@ func TestSetupNamesWhatAnUpgradeCloses(t *testing.T) {
 	r.must(nil, patchObject(t.Context(), r.admin.api,
 		&corev1.ConfigMap{Namespace: DefaultNamespace, Name: OptionsName},
 		map[string]any{"data": map[string]any{"peer-ips-0.6.0": nil}}))
-	r.rejects(o, detect, "of the pod default/cart")
+	r.rejects(o, autoRouting, "of the pod default/cart")
 
-	steps, err := r.setup(o, detect+"setup: {check: false}")
+	steps, err := r.setup(o, autoRouting+"setup: {check: false}")
 	r.must(nil, err)
 	for text, want := range map[string]bool{
 		"default/deny will also deny the pods of other clusters": true,
@@ -57,5 +58,5 @@ func TestSetupNamesWhatAnUpgradeCloses(t *testing.T) {
 	}
 
 	// Later changes are no upgrade from 0.6.0.
-	r.must(r.setup(o, detect))
+	r.must(r.setup(o, autoRouting))
 }
