@@ -10,7 +10,6 @@ import (
 	"causeway/agent/internal/wallclock"
 	"causeway/clustermesh/table"
 	"causeway/internal/wait"
-	"causeway/observe/api"
 )
 
 // clusterDrainPart keeps the drain state of the whole cluster.
@@ -22,26 +21,27 @@ type clusterDrainPart struct {
 	tables   *table.Tables
 	store    *storePart
 	services *servicesPart
-	peers    *peersPart `start:"later"`
+
+	drainer *clusterdrain.Drainer
 }
 
 // Start restores the state before any target is derived.
 func (p *clusterDrainPart) Start(ctx context.Context, r *runner) error {
-	drainer := &clusterdrain.Drainer{
+	p.drainer = &clusterdrain.Drainer{
 		Cluster: p.cfg.Cluster.Name, Tables: p.tables, Store: p.store.etcd,
-		File:  filepath.Join(p.cfg.StateDir, "cluster-drain.json"),
-		Peers: func() []api.Peer { return p.peers.watches.List() }, Now: p.clock.Now, Log: p.log,
+		File: filepath.Join(p.cfg.StateDir, "cluster-drain.json"),
+		Now:  p.clock.Now, Log: p.log,
 	}
-	r.api.ClusterDrain = drainer
+
 	// Drained clusters serve as a last resort only once the other clusters'
 	// backends are known.
 	release := p.services.balancer.HoldDrained()
-	r.Go(drainer.Run, func(ctx context.Context) error {
+	r.Go(p.drainer.Run, func(ctx context.Context) error {
 		defer release()
 		p.awaitBackends(ctx)
 		return nil
 	})
-	return drainer.Restore()
+	return p.drainer.Restore()
 }
 
 // awaitBackends waits up to peersGrace for the backends of all clusters.
@@ -51,4 +51,18 @@ func (p *clusterDrainPart) awaitBackends(ctx context.Context) {
 			return
 		}
 	}
+}
+
+// clusterDrainAPIPart serves "clustermesh drain --cluster", which reports on the peers.
+type clusterDrainAPIPart struct {
+	noClose
+	clusterDrain *clusterDrainPart
+	peers        *peersPart
+}
+
+func (p *clusterDrainAPIPart) Start(_ context.Context, r *runner) error {
+	drainer := p.clusterDrain.drainer
+	drainer.Peers = p.peers.watches.List
+	r.api.ClusterDrain = drainer
+	return nil
 }

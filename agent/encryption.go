@@ -12,6 +12,7 @@ import (
 
 	"causeway/agent/internal/problems"
 	"causeway/agent/internal/tunnels"
+	"causeway/clustermesh/peering/records"
 	"causeway/clustermesh/table"
 	"causeway/identity"
 	"causeway/internal/problem"
@@ -30,8 +31,12 @@ type encryptionPart struct {
 	underlay   *underlayPart
 	wireGuard  *wireGuardPart
 	datapath   *datapathPart
-	node       *nodePart    `start:"later"`
-	peering    *peeringPart `start:"later"`
+
+	// publishKeys puts the WireGuard keys into this node's entry, which is first
+	// built from them.
+	publishKeys callback[func(context.Context, []identity.TunnelKey)]
+	// prove checks that an agent of a peer answers at an endpoint.
+	prove callback[func(context.Context, records.Peer, netip.AddrPort) error]
 
 	enc     *tunnels.Encryption
 	tunnels *tunnels.Deriver
@@ -43,6 +48,8 @@ type encryptionPart struct {
 // their nodes are known. If this node does not require encryption, it still
 // adopts the devices of a previous run, because other nodes may require it.
 func (p *encryptionPart) Start(ctx context.Context, r *runner) error {
+	r.require(&p.publishKeys, &p.prove)
+
 	p.wireGuard.wait()
 	cfg, err := p.wireGuard.config()
 	if err != nil {
@@ -75,7 +82,7 @@ func (p *encryptionPart) Start(ctx context.Context, r *runner) error {
 			}
 			return wg, nil
 		},
-		Publish:   func(ctx context.Context, keys []identity.TunnelKey) { p.node.own.SetTunnelKeys(ctx, keys) },
+		Publish:   func(ctx context.Context, keys []identity.TunnelKey) { p.publishKeys.get()(ctx, keys) },
 		Published: p.keysArePublished, Opened: r.reconcilers.Prune,
 		Remove: func(ctx context.Context) error { return wireguard.RemoveWireGuard(ctx, cfg) },
 	})
@@ -133,7 +140,7 @@ func (p *encryptionPart) proveAddress(ctx context.Context, n identity.Node) erro
 		return fmt.Errorf("cluster %s is not connected", n.Cluster)
 	}
 	endpoint := netip.AddrPortFrom(n.Address, cmp.Or(n.PeeringPort, p.cfg.Peering.Port))
-	return p.peering.service.ProveAddress(ctx, channel.Peer(), endpoint)
+	return p.prove.get()(ctx, channel.Peer(), endpoint)
 }
 
 // keysArePublished reports whether the local etcd has synced and holds this
@@ -144,9 +151,9 @@ func (p *encryptionPart) keysArePublished() bool {
 	}
 	txn := p.tables.DB.ReadTxn()
 	t := p.tables
-	self := &p.node.info
-	node, _, known := t.Nodes.Get(txn, t.Nodes.ByKey(self.NodeName().String()))
-	entry, _, published := t.Publications.Get(txn, t.Publications.ByKey(identity.NodeKey(self.Cluster, self.Name)))
+	self := identity.NodeName{Cluster: p.cfg.Cluster.Name, Node: p.cfg.Node.Name}
+	node, _, known := t.Nodes.Get(txn, t.Nodes.ByKey(self.String()))
+	entry, _, published := t.Publications.Get(txn, t.Publications.ByKey(identity.NodeKey(self.Cluster, self.Node)))
 	return known && published && entry.Status().Kind == table.Done && slices.Equal(node.Object.TunnelKeys, p.enc.Keys())
 }
 

@@ -34,7 +34,7 @@ type exportPart struct {
 	credentials *credentialsPart
 	gatewayRows *gatewayRowsPart
 	handover    *handoverPart
-	gossip      *gossipPart `start:"later"`
+	gossip      *gossipPart
 
 	// exporter is nil without Kubernetes.
 	exporter *clustermesh.Exporter
@@ -68,6 +68,8 @@ func (p *exportPart) Start(_ context.Context, r *runner) error {
 			return p.gossip.member.IncarnationOf(identity.NodeName{Cluster: p.cfg.Cluster.Name, Node: node})
 		},
 	})
+	p.gossip.exportSettled = p.exporter.Settled
+
 	r.api.Unexportable = p.exporter.Unexportable
 	r.api.ImportProblems = p.exporter.LeaderProblems
 	r.problems.Register(p.exporter.Problems, p.exporter.LeaderProblems)

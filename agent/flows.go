@@ -44,8 +44,11 @@ type flowsPart struct {
 	localAPI *localAPIPart
 	store    *storePart
 	node     *nodePart
-	peering  *peeringPart `start:"later"`
-	history  *historyPart `start:"later"`
+
+	// transport reaches other agents, through the service that also delivers their queries.
+	transport callback[flowTransport]
+	// testimony returns this node's events of a period, for other agents.
+	testimony callback[func(time.Duration) history.Testimony]
 
 	// buffer is nil if flows are off.
 	buffer *flow.Store
@@ -55,7 +58,15 @@ type flowsPart struct {
 	observer flow.Observer
 }
 
+// A flowTransport carries queries to other agents, and knows how far away peers are.
+type flowTransport interface {
+	fanout.Transport
+	RTT(peer string) time.Duration
+}
+
 func (p *flowsPart) Start(_ context.Context, r *runner) error {
+	r.require(&p.transport, &p.testimony)
+
 	name := p.cfg.Cluster.Name + "/" + p.cfg.Node.Name
 	if p.cfg.Flows.On() {
 		p.buffer = flow.NewStore(flow.StoreConfig{
@@ -92,10 +103,10 @@ func (p *flowsPart) newFanout(store *flow.Store) *fanout.Mesh {
 		IsLocalNamespace: func(namespace string) bool {
 			return p.tables.IsLocalNamespace(p.tables.DB.ReadTxn(), p.cfg.Cluster.Name, namespace)
 		},
-		RTT:       func(peer string) time.Duration { return p.peering.service.RTT(peer) },
-		Transport: func() fanout.Transport { return p.peering.service },
+		RTT:       func(peer string) time.Duration { return p.transport.get().RTT(peer) },
+		Transport: func() fanout.Transport { return p.transport.get() },
 
-		History:     func(period time.Duration) history.Testimony { return p.history.recorder.Testimony(period) },
+		History:     func(period time.Duration) history.Testimony { return p.testimony.get()(period) },
 		Unreachable: p.unreachable,
 	})
 }

@@ -19,18 +19,14 @@ import (
 const peerSyncWait = 10 * time.Second
 
 // gatewayObjectsPart stores and translates the objects of "clustermesh gateway
-// apply", and serves the other gateway commands.
+// apply".
 type gatewayObjectsPart struct {
 	noClose
-	cfg          *Config
-	log          *slog.Logger
-	clock        wallclock.Clock
-	tables       *table.Tables
-	store        *storePart
-	gatewayRows  *gatewayRowsPart
-	gatewayPath  *gatewayPathPart
-	policies     *policiesPart
-	gatewayProxy *gatewayProxyPart `start:"later"`
+	cfg    *Config
+	log    *slog.Logger
+	clock  wallclock.Clock
+	tables *table.Tables
+	store  *storePart
 
 	objects *gatewayobjects.Objects
 }
@@ -45,14 +41,6 @@ func (p *gatewayObjectsPart) Start(_ context.Context, r *runner) error {
 	})
 	p.objects = objects
 	r.problems.Register(objects.Losses, func() problem.List { return p.untranslated(started) })
-	view := gatewayview.View{
-		Tables: p.tables, Listed: p.gatewayRows.rows.Usable, Announcements: p.gatewayPath.path.Announcements,
-		Problems: objects.Problems, Leaf: p.gatewayRows.rows.Certificates().Leaf, Outage: p.gatewayProxy.outage,
-		ExplainPolicy: p.policies.enforcer.Explain, ExplainClient: p.policies.enforcer.ExplainGatewayClient,
-		Self: identity.NodeName{Cluster: p.cfg.Cluster.Name, Node: p.cfg.Node.Name},
-	}
-	r.api.Gateways = append(r.api.Gateways, objects, view)
-	r.api.ListGateways = view.List
 	r.Go(objects.Run)
 	return nil
 }
@@ -79,4 +67,30 @@ func (p *gatewayObjectsPart) untranslated(started time.Time) problem.List {
 func (p *gatewayObjectsPart) knowsServices() bool {
 	own := p.store.own()
 	return p.store.channels.IsApplied(own.ID) && own.Follower.State().Standing().IsListed()
+}
+
+// gatewayAPIPart serves the commands of "clustermesh gateway".
+type gatewayAPIPart struct {
+	noClose
+	cfg            *Config
+	tables         *table.Tables
+	gatewayObjects *gatewayObjectsPart
+	gatewayRows    *gatewayRowsPart
+	gatewayPath    *gatewayPathPart
+	policies       *policiesPart
+	gatewayProxy   *gatewayProxyPart
+}
+
+func (p *gatewayAPIPart) Start(_ context.Context, r *runner) error {
+	objects := p.gatewayObjects.objects
+	view := gatewayview.View{
+		Tables: p.tables, Listed: p.gatewayRows.rows.Usable, Announcements: p.gatewayPath.path.Announcements,
+		Problems: objects.Problems, Leaf: p.gatewayRows.rows.Certificates().Leaf, Outage: p.gatewayProxy.outage,
+		ExplainPolicy: p.policies.enforcer.Explain, ExplainClient: p.policies.enforcer.ExplainGatewayClient,
+		Self: identity.NodeName{Cluster: p.cfg.Cluster.Name, Node: p.cfg.Node.Name},
+	}
+
+	r.api.Gateways = append(r.api.Gateways, objects, view)
+	r.api.ListGateways = view.List
+	return nil
 }

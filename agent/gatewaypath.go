@@ -20,18 +20,21 @@ import (
 // gatewayPathPart directs Gateways' addresses to the gateway proxy, and announces
 // load balancer addresses.
 type gatewayPathPart struct {
-	cfg          *Config
-	log          *slog.Logger
-	tables       *table.Tables
-	store        *storePart
-	datapath     *datapathPart
-	routes       *routesPart
-	upkeep       *upkeepPart
-	node         *nodePart
-	gatewayRows  *gatewayRowsPart
-	kubernetes   *kubernetesPart   `start:"later"`
-	gossip       *gossipPart       `start:"later"`
-	gatewayProxy *gatewayProxyPart `start:"later"`
+	cfg         *Config
+	log         *slog.Logger
+	tables      *table.Tables
+	store       *storePart
+	datapath    *datapathPart
+	routes      *routesPart
+	upkeep      *upkeepPart
+	node        *nodePart
+	gatewayRows *gatewayRowsPart
+	kubernetes  *kubernetesPart
+
+	// election exchanges with the other nodes who is ready to announce addresses.
+	election callback[readinessExchange]
+	// proxyServes reports whether the gateway proxy accepts connections.
+	proxyServes callback[func() bool]
 
 	path  *gatewaypath.Path
 	rules *host.GatewayRules
@@ -42,7 +45,15 @@ type gatewayPathPart struct {
 	excluded, cordoned atomic.Bool
 }
 
+// A readinessExchange tells other nodes of this node's readiness, and knows theirs.
+type readinessExchange interface {
+	SetReadiness(gossip.Readiness)
+	Readinesses() map[string]*gossip.Readiness
+}
+
 func (p *gatewayPathPart) Start(_ context.Context, r *runner) error {
+	r.require(&p.election, &p.proxyServes)
+
 	routes, err := host.NewVirtualIPs(p.routes.locals)
 	if err != nil {
 		return err
@@ -75,10 +86,10 @@ func (p *gatewayPathPart) Start(_ context.Context, r *runner) error {
 		HostPorts:  p.hostPorts,
 
 		PeersSynced:  func() bool { return p.store.allPeers(p.store.channels.IsUsable) },
-		Serving:      func() bool { return p.gatewayProxy.proxies.Serving() },
+		Serving:      func() bool { return p.proxyServes.get()() },
 		Excluded:     func() bool { return p.excluded.Load() || p.cordoned.Load() },
-		SetReadiness: func(r gossip.Readiness) { p.gossip.member.SetReadiness(r) },
-		Readinesses:  func() map[string]*gossip.Readiness { return p.gossip.member.Readinesses() },
+		SetReadiness: func(r gossip.Readiness) { p.election.get().SetReadiness(r) },
+		Readinesses:  func() map[string]*gossip.Readiness { return p.election.get().Readinesses() },
 		WaitFile:     filepath.Join(p.cfg.StateDir, "peers-pending"),
 		Report:       report,
 	})

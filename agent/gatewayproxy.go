@@ -46,6 +46,8 @@ func (p *gatewayProxyPart) Start(_ context.Context, r *runner) error {
 	if p.proxies, err = proxy.New(cfg, p.datapath.bpf.Gateway(), p.wanted, p.log); err != nil {
 		return err
 	}
+	p.gatewayPath.proxyServes.set(p.proxies.Serving)
+
 	r.problems.Register(func() problem.List {
 		if why := p.blocked(); why != "" {
 			return problem.List{problem.New(problem.Gateway, "%s", why)}

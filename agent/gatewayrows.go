@@ -19,7 +19,7 @@ type gatewayRowsPart struct {
 	tables         *table.Tables
 	store          *storePart
 	lastKnown      *lastKnownPart
-	gatewayObjects *gatewayObjectsPart `start:"later"`
+	gatewayObjects *gatewayObjectsPart
 
 	rows *gatewayrows.Rows
 }
@@ -30,7 +30,7 @@ func (p *gatewayRowsPart) Start(_ context.Context, r *runner) error {
 		Journal: p.lastKnown.open("gateway"), Changed: r.reconcilers.Prune, Log: p.log,
 	}
 	if !p.cfg.Kubernetes.Enabled() {
-		cfg.AwaitSource = func(ctx context.Context) bool { return p.gatewayObjects.objects.AwaitTranslated(ctx) }
+		cfg.AwaitSource = p.gatewayObjects.objects.AwaitTranslated
 	}
 
 	p.rows = gatewayrows.New(cfg)

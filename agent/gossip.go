@@ -39,8 +39,11 @@ type gossipPart struct {
 	store       *storePart
 	node        *nodePart
 	gatewayPath *gatewayPathPart
-	export      *exportPart
 	probes      *probesPart
+
+	// exportSettled reports whether etcd has an entry that this node has gossiped as
+	// the cluster's exporter. exportPart sets it, and it is nil without Kubernetes.
+	exportSettled func(key string) bool
 
 	self     identity.NodeName
 	member   *gossip.Gossip
@@ -77,6 +80,8 @@ func (p *gossipPart) Start(_ context.Context, r *runner) (err error) {
 	if err != nil {
 		return err
 	}
+	p.gatewayPath.election.set(p.member)
+
 	p.member.SetZone(p.cfg.Node.Zone)
 	if secret, err := os.ReadFile(p.sealSecretFile()); err == nil { // otherwise etcd delivers it
 		p.member.SetSealSecret(secret)
@@ -193,7 +198,7 @@ func (p *gossipPart) deliver(e gossip.Entry) {
 
 func (p *gossipPart) settled(e gossip.Entry) bool {
 	if key := kvstore.Prefix + e.Key; e.Node == p.self && lb.OfClusterKey(key) {
-		return p.export.exporter == nil || p.export.exporter.Settled(key)
+		return p.exportSettled == nil || p.exportSettled(key)
 	}
 	if e.Node == p.self {
 		row, _, ok := p.tables.Publications.Get(p.tables.DB.ReadTxn(),

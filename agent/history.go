@@ -47,6 +47,7 @@ func (p *historyPart) Start(_ context.Context, r *runner) error {
 		cfg.Announce = p.announce
 	}
 	p.recorder = history.New(cfg)
+	p.flows.testimony.set(p.recorder.Testimony)
 
 	r.api.History, r.api.QueryHistory = p.recorder, p.flows.mesh.History
 	r.Go(func(ctx context.Context) error {

@@ -27,9 +27,7 @@ type identitiesPart struct {
 	cfg    *Config
 	log    *slog.Logger
 	tables *table.Tables
-	roster *clustermesh.Roster
 	store  *storePart
-	pods   *podsPart `start:"later"`
 
 	allocator *identity.Allocator
 	// used is the number of the cluster's identities at a revision of their table.
@@ -40,7 +38,6 @@ type identitiesPart struct {
 func (p *identitiesPart) Start(_ context.Context, r *runner) error {
 	p.allocator = identity.NewAllocator(p.store.etcd, p.cfg.Cluster.Name, p.cfg.Cluster.ID, p.cfg.Node.Name, p.log)
 	r.ReportResources(p.usage)
-	r.Go(p.run)
 	return nil
 }
 
@@ -64,15 +61,30 @@ func (p *identitiesPart) usage() []api.ResourceUsage {
 	}}
 }
 
+// identityRenewalPart keeps the identities of this node's pods valid in etcd, and
+// renumbers the pods whose identity has changed.
+type identityRenewalPart struct {
+	noClose
+	log        *slog.Logger
+	roster     *clustermesh.Roster
+	identities *identitiesPart
+	pods       *podsPart
+}
+
+func (p *identityRenewalPart) Start(_ context.Context, r *runner) error {
+	r.Go(p.run)
+	return nil
+}
+
 // run periodically reconciles this node's identities with etcd,
 // and collects unused ones.
-func (p *identitiesPart) run(ctx context.Context) error {
+func (p *identityRenewalPart) run(ctx context.Context) error {
 	confirm := time.NewTicker(identityInterval)
 	defer confirm.Stop()
 	sweep := time.NewTicker(sweepInterval)
 	defer sweep.Stop()
 	for {
-		changes, err := p.allocator.Reconcile(ctx)
+		changes, err := p.identities.allocator.Reconcile(ctx)
 		if err != nil && ctx.Err() == nil {
 			p.log.Debug("failed to confirm identities; will retry", "error", err)
 		}
@@ -88,7 +100,7 @@ func (p *identitiesPart) run(ctx context.Context) error {
 			if p.roster.Rank() > 0 {
 				continue
 			}
-			if _, err := p.allocator.Sweep(ctx); err != nil && ctx.Err() == nil {
+			if _, err := p.identities.allocator.Sweep(ctx); err != nil && ctx.Err() == nil {
 				p.log.Debug("failed to collect unused identities; will retry", "error", err)
 			}
 		case <-ctx.Done():

@@ -29,7 +29,7 @@ type interfacesPart struct {
 	log         *slog.Logger
 	datapath    *datapathPart
 	services    *servicesPart
-	gatewayPath *gatewayPathPart `start:"later"`
+	gatewayPath *gatewayPathPart
 	node        *nodePart
 }
 

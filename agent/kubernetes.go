@@ -3,7 +3,6 @@ package agent
 import (
 	"context"
 	"log/slog"
-	"net/netip"
 
 	"causeway/clustermesh/table"
 	"causeway/internal/version"
@@ -16,16 +15,12 @@ import (
 // Kubernetes. The API server need not be reachable yet.
 type kubernetesPart struct {
 	noClose
-	cfg         *Config
-	log         *slog.Logger
-	tables      *table.Tables
-	refusals    *table.Refusals
-	cilium      *ciliumPart
-	transit     *transitPart
-	node        *nodePart
-	services    *servicesPart
-	gatewayPath *gatewayPathPart
-	gossip      *gossipPart `start:"later"`
+	cfg      *Config
+	log      *slog.Logger
+	tables   *table.Tables
+	refusals *table.Refusals
+	cilium   *ciliumPart
+	services *servicesPart
 
 	// source is nil if Services are declared through the local API.
 	source *watch.Source
@@ -33,7 +28,7 @@ type kubernetesPart struct {
 	redirects <-chan struct{}
 }
 
-func (p *kubernetesPart) Start(ctx context.Context, r *runner) (err error) {
+func (p *kubernetesPart) Start(_ context.Context, r *runner) (err error) {
 	r.api.Kubernetes = func() *api.Kubernetes { return kubernetesStatus(p.source) }
 	k := p.cfg.Kubernetes
 	if !k.Enabled() {
@@ -49,20 +44,6 @@ func (p *kubernetesPart) Start(ctx context.Context, r *runner) (err error) {
 	if err != nil {
 		return err
 	}
-	p.source.OnNode(func(n watch.OwnNode) {
-		p.services.balancer.SetZone(n.Zone)
-		if p.cfg.Node.Zone == "" {
-			p.gossip.member.SetZone(n.Zone)
-		}
-		if n.There {
-			p.gatewayPath.setNode(n)
-			p.node.own.SetLocality(ctx, p.cfg.Node.locality(n.Locality))
-		}
-		p.transit.client.Kick()
-		if n.There && p.cfg.Node.fromObject { // a cloud may assign or replace the ExternalIP at any time
-			p.node.own.SetPublicAddress(ctx, p.cfg.publicAddress([]netip.Addr{n.ExternalIPv4, n.ExternalIPv6}))
-		}
-	})
 	if !p.cilium.primary {
 		p.redirects = p.source.OnLocalRedirects(p.services.balancer.SetLocalRedirects)
 	}

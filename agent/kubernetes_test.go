@@ -109,10 +109,8 @@ func TestNothingIsStaleUntilKubernetesIsRead(t *testing.T) {
 	transit := &transitPart{client: new(transit.Client)}
 	services := &servicesPart{balancer: startDeriving(t, tables)}
 	gossip := &gossipPart{complete: make(chan struct{}, 1)}
-	cfg.Node.Zone = "a" // there is no gossip member to take the Node's
 	kubernetes := &kubernetesPart{
-		cfg: &cfg, log: log, tables: tables, refusals: table.NewRefusals(), cilium: cilium, transit: transit,
-		node: node, services: services,
+		cfg: &cfg, log: log, tables: tables, refusals: table.NewRefusals(), cilium: cilium, services: services,
 	}
 	pods := &podsPart{
 		cfg: &cfg, log: log, tables: tables, cilium: cilium, store: store, node: node,

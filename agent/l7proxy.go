@@ -56,6 +56,8 @@ func (p *l7ProxyPart) Start(_ context.Context, r *runner) error {
 	if p.proxies, err = proxy.New(cfg, p.datapath.bpf.Proxy(), p.wanted, p.log); err != nil {
 		return errors.Join(err, p.Close())
 	}
+	p.policies.awaitProxy.set(p.proxies.Await)
+
 	r.ReportResources(proxyResources(p.proxies, p.tables))
 	r.bundleLog("proxy-log.txt", p.proxies.LogFile())
 	view := p.view()

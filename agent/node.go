@@ -52,7 +52,14 @@ type nodePart struct {
 	inCluster encryptionReasons
 }
 
-func (p *nodePart) Start(_ context.Context, r *runner) error { return p.register(r, p.describe) }
+func (p *nodePart) Start(_ context.Context, r *runner) error {
+	if err := p.register(r, p.describe); err != nil {
+		return err
+	}
+
+	p.encryption.publishKeys.set(p.own.SetTunnelKeys)
+	return nil
+}
 
 func (p *nodePart) register(r *runner, describe func(instance string, incarnation uint64) identity.Node) error {
 	instance, err := loadInstance(filepath.Join(p.cfg.StateDir, "instance"))

@@ -42,6 +42,8 @@ func (p *outagesPart) Start(_ context.Context, r *runner) error {
 			CanProbe:     p.canProbe, Probe: p.probe, Doubt: p.pathCheck.checker.Doubt,
 		},
 	})
+	p.probes.blocked.set(p.monitor.Blocked)
+
 	r.api.Unreachable = p.monitor.List
 	r.api.DiagnoseTimeout = p.monitor.ExplainTimeout
 	r.api.MeasureMTU = p.measureMTU

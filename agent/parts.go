@@ -18,9 +18,7 @@ import (
 // are fields that wire sets.
 //
 // A part may use its dependencies in Start, because they have started before
-// it. The exception is a field tagged start:"later", which closes a cycle. Use
-// that only in tasks and callbacks, and do not read its fields in Start: the
-// method value later.field.Method would be bound to nil.
+// it. It never refers to a later part: what it needs from one is a [callback].
 type part interface {
 	// Start creates or restores the part's state, and registers its tasks,
 	// problems, metrics and API handlers with r. If it fails, it must release
@@ -54,9 +52,10 @@ type runner struct {
 	// resources has the sources that ReportResources has registered.
 	resources resources.Monitor
 
-	ctx     context.Context
-	tasks   *errgroup.Group
-	pending []task
+	ctx      context.Context
+	tasks    *errgroup.Group
+	pending  []task
+	required []requirement
 }
 
 // runParts starts the parts in order, and then runs their tasks until ctx is
@@ -66,26 +65,38 @@ type runner struct {
 func runParts(ctx context.Context, parts []part) (err error) {
 	r := &runner{metrics: prometheus.NewRegistry()}
 	r.tasks, r.ctx = errgroup.WithContext(ctx)
+
 	for _, p := range parts {
 		if err := p.Start(r.ctx, r); err != nil {
-			// This cancels the running tasks. If one of them failed and so
-			// interrupted Start, its error comes first.
-			r.tasks.Go(func() error { return err })
-			return r.tasks.Wait()
+			return r.abort(err)
 		}
 		defer func() { err = errors.Join(err, p.Close()) }()
 	}
+
+	for _, c := range r.required {
+		if err := c.check(); err != nil {
+			return r.abort(err)
+		}
+	}
+
 	for _, t := range r.pending {
 		r.GoNow(t)
 	}
 	return r.tasks.Wait()
 }
 
+// abort cancels the running tasks, and waits for them. If one of them has failed and
+// so interrupted the startup, it returns that error in place of err.
+func (r *runner) abort(err error) error {
+	r.tasks.Go(func() error { return err })
+	return r.tasks.Wait()
+}
+
 // Go runs tasks once all parts have started. Call it only from Start.
 func (r *runner) Go(tasks ...task) { r.pending = append(r.pending, tasks...) }
 
-// GoNow runs a task immediately, so the task must not use a later part. If it
-// fails, the context of the remaining Start calls is canceled.
+// GoNow runs a task immediately, so the task must not use a callback that is
+// not set yet. If it fails, the context of the remaining Start calls is canceled.
 func (r *runner) GoNow(t task) { r.tasks.Go(func() error { return t(r.ctx) }) }
 
 // infallible turns a function that cannot fail into a task.

@@ -172,3 +172,26 @@ func TestCloseErrorsAreJoinedWithTheTaskError(t *testing.T) {
 		e.want(t, "start a", "run a", "start b", "start c", "stop a", "close c", "close b", "close a")
 	})
 }
+
+func TestNoTaskRunsWithoutARequiredCallback(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		e := new(events)
+		var provided, forgotten callback[func()]
+		err := runParts(t.Context(), []part{
+			fakePart{events: e, name: "a", start: func(_ context.Context, r *runner) error {
+				r.require(&provided, &forgotten)
+				r.Go(e.task("a"))
+				return nil
+			}},
+			fakePart{events: e, name: "b", start: func(context.Context, *runner) error {
+				provided.set(func() {})
+				return nil
+			}},
+		})
+
+		if err == nil {
+			t.Error("the agent started without a callback")
+		}
+		e.want(t, "start a", "start b", "close b", "close a")
+	})
+}

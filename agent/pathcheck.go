@@ -51,6 +51,7 @@ func (p *pathCheckPart) Start(_ context.Context, r *runner) error {
 		},
 		Used: p.probes.links.Used, Changed: p.gossip.liveness.SetVerdicts,
 	})
+	p.probes.doubt.set(p.checker.Doubt)
 	p.gossip.liveness.Notify(p.checker.Accuse)
 	r.api.PathCheck = func() api.PathCheck { return api.PathCheck(p.checker.Stats()) }
 	r.problems.Register(p.checker.Problems)

@@ -29,28 +29,42 @@ const maxTokenEndpoints = 4
 
 // peeringPart serves the inter-cluster API, and connects and disconnects peers.
 type peeringPart struct {
-	cfg       *Config
-	log       *slog.Logger
-	clock     wallclock.Clock
-	tables    *table.Tables
-	refusals  *table.Refusals
-	store     *storePart
-	clusterID *clusterIDPart
-	transit   *transitPart
-	datapath  *datapathPart
-	node      *nodePart
-	flows     *flowsPart
-	policies  *policiesPart
-	gossip    *gossipPart
-	keyring   *keyringPart
-	peers     *peersPart `start:"later"`
+	cfg        *Config
+	log        *slog.Logger
+	clock      wallclock.Clock
+	tables     *table.Tables
+	refusals   *table.Refusals
+	store      *storePart
+	clusterID  *clusterIDPart
+	transit    *transitPart
+	datapath   *datapathPart
+	encryption *encryptionPart
+	node       *nodePart
+	flows      *flowsPart
+	policies   *policiesPart
+	gossip     *gossipPart
+	keyring    *keyringPart
+
+	// watches follows the peers' etcds, which it reaches through the service.
+	watches callback[peerWatches]
+	// applied reports how much of a peer's record is in effect on this node.
+	applied callback[func(peer string, left leftovers) records.Applied]
 
 	service  *peering.Service
 	listener net.Listener
 	strays   strays.Tracker
 }
 
+// peerWatches reports on this node's connections to peers.
+type peerWatches interface {
+	Verify(ctx context.Context, peer records.Peer, wait bool, report func(peercheck.Check)) error
+	Word(peer string) peering.Report
+	ProbedRTT(peer string) time.Duration
+}
+
 func (p *peeringPart) Start(_ context.Context, r *runner) (err error) {
+	r.require(&p.watches, &p.applied)
+
 	address := netip.AddrPortFrom(p.cfg.Node.Address, p.cfg.Peering.Port)
 	if p.listener, err = net.Listen("tcp", address.String()); err != nil {
 		return fmt.Errorf("peering API: %w; choose another peering.port, or stop the process that uses it", err)
@@ -61,6 +75,10 @@ func (p *peeringPart) Start(_ context.Context, r *runner) (err error) {
 	}
 
 	p.serve(p.config(address, node), r)
+	p.encryption.prove.set(p.service.ProveAddress)
+	p.flows.transport.set(p.service)
+	p.policies.ask.set(p.service.AskPolicy)
+
 	r.api.ChangeKeys = p.service.Keys.Change
 	r.problems.Register(p.service.Keys.Problems)
 	r.Go(func(ctx context.Context) error { return p.keyring.syncer.RepairPeers(ctx, p.service.Keys.Repair) })
@@ -104,12 +122,12 @@ func (p *peeringPart) config(address netip.AddrPort, node *peering.NodeConfig) p
 		Ring:  member.Ring,
 		Adopt: member.AdoptRing,
 		Verify: func(ctx context.Context, peer records.Peer, wait bool, report func(peercheck.Check)) error {
-			return p.peers.watches.Verify(ctx, peer, wait, report)
+			return p.watches.get().Verify(ctx, peer, wait, report)
 		},
-		Report:       func(peer string) peering.Report { return p.peers.watches.Word(peer) },
-		ProbedRTT:    func(peer string) time.Duration { return p.peers.watches.ProbedRTT(peer) },
+		Report:       func(peer string) peering.Report { return p.watches.get().Word(peer) },
+		ProbedRTT:    func(peer string) time.Duration { return p.watches.get().ProbedRTT(peer) },
 		Forgotten:    left.await,
-		Applied:      func(peer string) records.Applied { return p.peers.applied(peer, left) },
+		Applied:      func(peer string) records.Applied { return p.applied.get()(peer, left) },
 		AnswerPolicy: p.policies.enforcer.Answer, AnswerFlows: p.flows.mesh.Answer,
 		ServeEtcdProxy: channels.ServeEtcdProxy,
 		Follows: func(cluster, user string) bool {

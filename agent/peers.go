@@ -79,6 +79,9 @@ func (p *peersPart) config(ctx context.Context) peers.Config {
 
 func (p *peersPart) watch(ctx context.Context, cfg peers.Config, r *runner) error {
 	p.watches = peers.New(ctx, cfg)
+	p.peering.watches.set(p.watches)
+	p.peering.applied.set(p.applied)
+
 	if err := p.watches.Restore(); err != nil {
 		return err
 	}

@@ -30,13 +30,17 @@ type podsPart struct {
 	policies   *policiesPart
 	boot       *bootPart
 	intercept  *interceptPart
-	vacate     *vacatePart `start:"later"`
+
+	// awaitVacated returns once no connection is balanced to an earlier pod with the same IP.
+	awaitVacated callback[func(context.Context, identity.Endpoint) error]
 
 	manager *pods.Pods
 }
 
 // Start restores the pods saved before the restart.
 func (p *podsPart) Start(_ context.Context, r *runner) error {
+	r.require(&p.awaitVacated)
+
 	cfg := pods.Config{
 		Tables: p.tables, Identities: p.identities.allocator, Node: p.node.info, Log: p.log,
 		File:         filepath.Join(p.cfg.StateDir, "endpoints.json"),
@@ -88,7 +92,7 @@ func (p *podsPart) admit(ctx context.Context, ep identity.Endpoint) error {
 	if err := p.intercept.wait(ctx, ep); err != nil && (p.boot.gate == nil || p.admitUnattached(ctx, ep) != nil) {
 		return api.Unavailable("pod %s waits, because its traffic must be encrypted: %w", ep.ID(), err)
 	}
-	if err := p.vacate.admit(ctx, ep); err != nil {
+	if err := p.awaitVacated.get()(ctx, ep); err != nil {
 		return err
 	}
 	return p.policies.enforcer.Admit(ctx, ep)

@@ -15,6 +15,7 @@ import (
 	"causeway/agent/internal/proxy"
 	"causeway/agent/internal/wallclock"
 	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/records"
 	"causeway/clustermesh/table"
 	"causeway/identity"
 	"causeway/identity/nodeapi"
@@ -38,13 +39,18 @@ type policiesPart struct {
 	gatewayPath *gatewayPathPart
 	kubernetes  *kubernetesPart
 	inspection  *inspectionPart
-	peering     *peeringPart `start:"later"`
-	l7Proxy     *l7ProxyPart `start:"later"`
+
+	// ask sends a query to a peer, through the service that also delivers the peers' queries.
+	ask callback[func(context.Context, records.Peer, []byte) ([]byte, error)]
+	// awaitProxy waits for the L7 proxy, which is configured from the policies.
+	awaitProxy callback[func()]
 
 	enforcer *policies.Policies
 }
 
 func (p *policiesPart) Start(ctx context.Context, r *runner) error {
+	r.require(&p.ask, &p.awaitProxy)
+
 	cfg, err := p.config(ctx)
 	if err != nil {
 		return err
@@ -73,7 +79,7 @@ func (p *policiesPart) config(ctx context.Context) (_ policies.Config, err error
 		SetPolicyFrontends: p.services.balancer.SetPolicyFrontends,
 		SharesCiliumPorts:  p.cilium.sharesPorts(),
 		Masquerades:        c.Masquerade.applies, Announcer: p.announcer, Ask: p.askPeer,
-		AwaitProxy:     func() { p.l7Proxy.proxies.Await() },
+		AwaitProxy:     func() { p.awaitProxy.get()() },
 		PublishDenials: func(denials identity.PodDenials) { p.node.own.SetPodDenials(ctx, denials) },
 	}
 	cfg.EncryptInCluster = func(needed bool) { p.node.encryptInCluster(ctx, forAuthentication, needed) }
@@ -117,7 +123,7 @@ func (p *policiesPart) askPeer(ctx context.Context, cluster string, query []byte
 	if c == nil || c.Local {
 		return nil, fmt.Errorf("cluster %s is not connected", cluster)
 	}
-	return p.peering.service.AskPolicy(ctx, c.Peer(), query)
+	return p.ask.get()(ctx, c.Peer(), query)
 }
 
 // applies reports whether pod traffic to an IP outside the mesh is masqueraded.

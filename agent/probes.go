@@ -2,7 +2,6 @@ package agent
 
 import (
 	"context"
-	"errors"
 	"log/slog"
 	"maps"
 	"sync"
@@ -27,9 +26,11 @@ type probesPart struct {
 	datapath   *datapathPart
 	encryption *encryptionPart
 	node       *nodePart
-	gossip     *gossipPart    `start:"later"`
-	pathCheck  *pathCheckPart `start:"later"`
-	outages    *outagesPart   `start:"later"`
+
+	// blocked explains why a cluster cannot be reached, and doubt has a node checked.
+	// The parts that provide them send their probes through this one.
+	blocked callback[func(cluster string) string]
+	doubt   callback[func(identity.NodeName)]
 
 	echo      *datapath.Echo
 	closeEcho func()
@@ -37,6 +38,8 @@ type probesPart struct {
 }
 
 func (p *probesPart) Start(_ context.Context, r *runner) (err error) {
+	r.require(&p.blocked, &p.doubt)
+
 	if p.echo, err = p.datapath.bpf.OpenEcho(); err != nil {
 		return err
 	}
@@ -46,8 +49,8 @@ func (p *probesPart) Start(_ context.Context, r *runner) (err error) {
 	p.links = links.New(links.Config{
 		Tables: p.tables, Self: p.node.info.NodeName(), Echo: p.echo, MTU: enc.MTU(), MTUTo: p.mtuTo,
 		LinkDown: p.linkDown, Narrowed: p.encryption.tunnels.SetMTU, Renew: enc.Renew, Unlearn: p.unlearnMTU,
-		Closed: func(n identity.Node, _ time.Time) string { return p.outages.monitor.Blocked(n.Cluster) },
-		Doubt:  func(n identity.NodeName) { p.pathCheck.checker.Doubt(n) },
+		Closed: func(n identity.Node, _ time.Time) string { return p.blocked.get()(n.Cluster) },
+		Doubt:  func(n identity.NodeName) { p.doubt.get()(n) },
 	})
 	own := &links.Own{
 		Cluster: p.cfg.Cluster.Name, Links: p.links, Ports: ports, Gossip: p.cfg.Gossip.Port,
@@ -55,7 +58,6 @@ func (p *probesPart) Start(_ context.Context, r *runner) (err error) {
 	}
 	r.problems.Register(own.Problems)
 	r.problems.RegisterAt(problems.Network, own.Narrowed)
-	r.Go(p.dispatchReplies)
 
 	// A chained cluster needs its tunnel too: for proxies, deny rules and the confirmation of backends.
 	r.Go(own.Run)
@@ -64,22 +66,6 @@ func (p *probesPart) Start(_ context.Context, r *runner) (err error) {
 
 func (p *probesPart) Close() error {
 	p.closeEcho()
-	return nil
-}
-
-// dispatchReplies dispatches echo replies to their senders.
-func (p *probesPart) dispatchReplies(ctx context.Context) error {
-	stop := context.AfterFunc(ctx, p.closeEcho)
-	defer stop()
-	for answer := range p.echo.Answers() {
-		if p.links.Answered(answer) || p.pathCheck.checker.Answered(answer.Node, answer.Nonce, answer.At) {
-			continue
-		}
-		p.gossip.member.Answered(answer.Node, answer.Nonce, answer.At)
-	}
-	if ctx.Err() == nil {
-		return errors.New("can no longer read datapath probe replies")
-	}
 	return nil
 }
 

@@ -26,8 +26,9 @@ type servicesPart struct {
 	cilium      *ciliumPart
 	store       *storePart
 	routes      *routesPart
+	upkeep      *upkeepPart
 	node        *nodePart
-	gatewayRows *gatewayRowsPart `start:"later"`
+	gatewayRows *gatewayRowsPart
 
 	balancer *services.Deriver
 	declarer *services.Declarer
@@ -38,6 +39,7 @@ func (p *servicesPart) Start(ctx context.Context, r *runner) error {
 		return err
 	}
 	p.protectL7()
+	p.upkeep.checks.Add(p.watch)
 	if p.cilium.sharesPorts() {
 		p.balancer.ServePeerPorts()
 	}

@@ -106,6 +106,7 @@ func (a *simAgent) wire() []part {
 		cfg: cfg, log: log, tables: tables, refusals: refusals, cilium: cilium, store: store, node: node,
 		gatewayRows: &a.gatewayRows,
 	}
+	clusterDrain := &clusterDrainPart{cfg: cfg, log: log, clock: clock, tables: tables, store: store, services: services}
 	gatewayObjects := new(gatewayObjectsPart)
 	lastKnown := &lastKnownPart{cfg: cfg, log: log, store: store, datapath: &a.datapath, node: node}
 	prune := &prunePart{
@@ -124,7 +125,7 @@ func (a *simAgent) wire() []part {
 	a.peering = peeringPart{
 		cfg: cfg, log: log, clock: clock, tables: tables, refusals: refusals, store: store, clusterID: new(clusterIDPart),
 		transit: transit, datapath: &a.datapath, node: node, flows: new(flowsPart), policies: &a.policies,
-		gossip: gossip, keyring: new(keyringPart), peers: &a.peers,
+		gossip: gossip, keyring: new(keyringPart),
 	}
 	a.peers = peersPart{
 		cfg: cfg, log: log, clock: clock, tables: tables, refusals: refusals, credentials: &credentialsPart{cfg: cfg},
@@ -140,32 +141,37 @@ func (a *simAgent) wire() []part {
 		simStorePart{a},
 		simPart(a.startNode),
 		lastKnown,
-		simPart(services.derive),
-		set(&a.identities, identitiesPart{
-			cfg: cfg, log: log, tables: tables, roster: roster, store: store, pods: renumberer,
-		}),
-		&boundariesPart{cfg: cfg, tables: tables, store: store, node: node, services: services},
-		&clusterDrainPart{
-			cfg: cfg, log: log, clock: clock, tables: tables, store: store, services: services, peers: &a.peers,
-		},
+		set(gatewayObjects, gatewayObjectsPart{cfg: cfg, log: log, clock: clock, tables: tables, store: store}),
 		set(&a.gatewayRows, gatewayRowsPart{
 			cfg: cfg, log: log, tables: tables, store: store, lastKnown: lastKnown, gatewayObjects: gatewayObjects,
 		}),
+		simPart(services.derive),
+		set(&a.identities, identitiesPart{cfg: cfg, log: log, tables: tables, store: store}),
+		&boundariesPart{cfg: cfg, tables: tables, store: store, node: node, services: services},
+		clusterDrain,
 		simPart(a.startPolicies),
 		simPart(a.startPods),
+		&identityRenewalPart{log: log, roster: roster, identities: &a.identities, pods: renumberer},
 		simPart(a.reportWithheld),
-		set(gatewayObjects, gatewayObjectsPart{
-			cfg: cfg, log: log, clock: clock, tables: tables, store: store, gatewayRows: &a.gatewayRows,
+		&gatewayAPIPart{
+			cfg: cfg, tables: tables, gatewayObjects: gatewayObjects, gatewayRows: &a.gatewayRows,
 			gatewayPath: gatewayPath, policies: &a.policies,
-		}),
+		},
 		simPart(a.startKubernetes),
 		simPart(a.startPeering),
 		prune,
 		followers,
 		simPart(a.startPeers),
+		&clusterDrainAPIPart{clusterDrain: clusterDrain, peers: &a.peers},
 		simPart(a.startReconcilers),
 		simPart(a.startAPI),
 	}
+}
+
+// set initializes a part in place, so that others can refer to it.
+func set[P any](p *P, value P) *P {
+	*p = value
+	return p
 }
 
 // simStateDirPart does not probe the disk, which would take a tenth of the time.

@@ -25,8 +25,6 @@ type upkeepPart struct {
 	datapath   *datapathPart
 	routes     *routesPart
 	firewall   *firewallPart
-	pods       *podsPart     `start:"later"`
-	services   *servicesPart `start:"later"`
 
 	checks *upkeep.Upkeep
 }
@@ -37,13 +35,11 @@ func (p *upkeepPart) Start(_ context.Context, r *runner) (err error) {
 	if p.checks, err = upkeep.New(p.log); err != nil {
 		return err
 	}
-	p.checks.Add(func(repairs *upkeep.Repairs) error { return p.pods.manager.KeepLinks(repairs.Do) })
 	p.checks.Add(underlay.KeepUnderlay(p.cfg.Node.Address, p.underlay.index, p.underlay.linkMTU))
 	if p.cfg.Cluster.Chained {
 		p.checks.Add(p.vxlanPort.watch)
 		p.checks.Add(p.cilium.watch)
 	}
-	p.checks.Add(func(r *upkeep.Repairs) error { return p.services.watch(r) })
 	if guard := p.hostGuard.guard; guard != nil {
 		if err := p.hostGuard.enforceIn(p.datapath.bpf); err != nil {
 			return errors.Join(err, p.Close())
@@ -84,4 +80,17 @@ func (p *upkeepPart) run(ctx context.Context) error {
 			return nil
 		}
 	}
+}
+
+// podUpkeepPart repairs the pods' interfaces.
+type podUpkeepPart struct {
+	noClose
+	upkeep *upkeepPart
+	pods   *podsPart
+}
+
+// Start puts the check first, because the routes to pods need their interfaces.
+func (p *podUpkeepPart) Start(context.Context, *runner) error {
+	p.upkeep.checks.AddFirst(func(repairs *upkeep.Repairs) error { return p.pods.manager.KeepLinks(repairs.Do) })
+	return nil
 }

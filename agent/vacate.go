@@ -24,6 +24,7 @@ type vacatePart struct {
 	datapath     *datapathPart
 	node         *nodePart
 	services     *servicesPart
+	pods         *podsPart
 	gatewayProxy *gatewayProxyPart
 	l7Proxy      *l7ProxyPart
 
@@ -37,6 +38,7 @@ type vacatePart struct {
 func (p *vacatePart) Start(_ context.Context, r *runner) error {
 	p.proxies, p.fences = allProxies{p.l7Proxy.proxies, p.gatewayProxy.proxies}, p.datapath.bpf.Fences()
 	p.protect(r, p.datapath.bpf.Addresses(), p.datapath.bpf.Targets())
+	p.pods.awaitVacated.set(p.admit)
 	return nil
 }
 

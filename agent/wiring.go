@@ -10,314 +10,296 @@ import (
 )
 
 // wire returns the agent's parts in start order, each with its dependencies.
-// TestStartOrder has the reasons for the orders that no dependency implies.
+// A part can name only those above it, which have started before it and are closed
+// after it. TestStartOrder has the reasons for the orders that no dependency implies.
 //
 // The parts cilium, clusterID, underlay and datapath fill in the settings of cfg
 // that depend on the node. The others only read it.
 func wire(cfg *Config, log *slog.Logger, clock wallclock.Clock, tables *table.Tables) []part {
 	refusals := table.NewRefusals()
 	roster := clustermesh.NewRoster(tables, identity.NodeName{Cluster: cfg.Cluster.Name, Node: cfg.Node.Name})
-	var (
-		localAPI       localAPIPart
-		cilium         ciliumPart
-		vxlanPort      vxlanPortPart
-		boot           bootPart
-		credentials    credentialsPart
-		store          storePart
-		clusterID      clusterIDPart
-		nodeNumber     nodeNumberPart
-		companions     companionsPart
-		transit        transitPart
-		underlay       underlayPart
-		hostGuard      hostGuardPart
-		wireGuard      wireGuardPart
-		datapath       datapathPart
-		routes         routesPart
-		firewall       firewallPart
-		encryption     encryptionPart
-		upkeep         upkeepPart
-		bigTCP         bigTCPPart
-		node           nodePart
-		lastKnown      lastKnownPart
-		services       servicesPart
-		identities     identitiesPart
-		flows          flowsPart
-		flowSinks      flowSinksPart
-		gatewayRows    gatewayRowsPart
-		gatewayPath    gatewayPathPart
-		kubernetes     kubernetesPart
-		handover       handoverPart
-		inspection     inspectionPart
-		policies       policiesPart
-		flowCollector  flowCollectorPart
-		intercept      interceptPart
-		pods           podsPart
-		departed       departedPart
-		export         exportPart
-		gatewayObjects gatewayObjectsPart
-		probes         probesPart
-		gossip         gossipPart
-		pathCheck      pathCheckPart
-		outages        outagesPart
-		keyring        keyringPart
-		peering        peeringPart
-		gatewayProxy   gatewayProxyPart
-		l7Proxy        l7ProxyPart
-		prune          prunePart
-		followers      followersPart
-		scopes         scopesPart
-		peers          peersPart
-		globalDNS      globalDNSPart
-		vacate         vacatePart
-		history        historyPart
-	)
-	return []part{
-		// Open the listeners, and reject a node that cannot run the agent. The
-		// local API comes before any change to the node, so that a second agent
-		// fails before it touches a running one's state.
-		&tablesPart{tables: tables},
-		set(&localAPI, localAPIPart{cfg: cfg, log: log, clock: clock, tables: tables, refusals: refusals}),
-		&stateDirPart{cfg: cfg, log: log},
-		set(&cilium, ciliumPart{cfg: cfg, log: log, tables: tables}),
-		set(&vxlanPort, vxlanPortPart{cfg: cfg}),
-		&metricsPart{cfg: cfg, tables: tables, localAPI: &localAPI},
-		&xdsPart{cfg: cfg, clock: clock, tables: tables, peering: &peering},
-		set(&boot, bootPart{cfg: cfg, log: log, localAPI: &localAPI, cilium: &cilium}),
+	var parts []part
 
-		// Connect to etcd, and determine the cluster ID and the node number,
-		// which the datapath needs when it loads.
-		set(&credentials, credentialsPart{cfg: cfg, log: log, clock: clock}),
-		set(&store, storePart{cfg: cfg, log: log, roster: roster}),
-		&renewalPart{cfg: cfg, credentials: &credentials, store: &store},
-		set(&clusterID, clusterIDPart{cfg: cfg, log: log, store: &store}),
-		set(&nodeNumber, nodeNumberPart{cfg: cfg, log: log, store: &store}),
+	// Open the listeners, and reject a node that cannot run the agent. The local API
+	// comes before any change to the node, so that a second agent fails before it
+	// touches a running one's state.
+	add(&parts, &tablesPart{tables: tables})
+	localAPI := add(&parts, &localAPIPart{cfg: cfg, log: log, clock: clock, tables: tables, refusals: refusals})
+	add(&parts, &stateDirPart{cfg: cfg, log: log})
+	cilium := add(&parts, &ciliumPart{cfg: cfg, log: log, tables: tables})
+	vxlanPort := add(&parts, &vxlanPortPart{cfg: cfg})
+	add(&parts, &metricsPart{cfg: cfg, tables: tables, localAPI: localAPI})
+	xdsListener := add(&parts, &xdsListenerPart{cfg: cfg})
 
-		// Set up the kernel. The BPF programs come before encryption, because
-		// their guard keeps traffic that requires it from leaving in plaintext.
-		set(&companions, companionsPart{cfg: cfg, log: log}),
-		set(&transit, transitPart{cfg: cfg, log: log, companions: &companions}),
-		set(&underlay, underlayPart{cfg: cfg, log: log, nodeNumber: &nodeNumber}),
-		set(&hostGuard, hostGuardPart{cfg: cfg, nodeNumber: &nodeNumber, underlay: &underlay}),
-		set(&wireGuard, wireGuardPart{
-			cfg: cfg, log: log, nodeNumber: &nodeNumber, underlay: &underlay, companions: &companions,
-		}),
-		set(&datapath, datapathPart{
-			cfg: cfg, log: log, tables: tables, cilium: &cilium, nodeNumber: &nodeNumber, underlay: &underlay,
-		}),
-		set(&routes, routesPart{cfg: cfg, nodeNumber: &nodeNumber, datapath: &datapath}),
-		set(&firewall, firewallPart{cfg: cfg, log: log, nodeNumber: &nodeNumber, datapath: &datapath}),
-		&conntrackPart{cfg: cfg, tables: tables, firewall: &firewall},
-		set(&encryption, encryptionPart{
-			cfg: cfg, log: log, tables: tables, store: &store, nodeNumber: &nodeNumber, transit: &transit,
-			underlay: &underlay, wireGuard: &wireGuard, datapath: &datapath, node: &node, peering: &peering,
-		}),
-		set(&upkeep, upkeepPart{
-			cfg: cfg, log: log, cilium: &cilium, vxlanPort: &vxlanPort, nodeNumber: &nodeNumber,
-			underlay: &underlay, datapath: &datapath, routes: &routes, firewall: &firewall, pods: &pods,
-			services: &services, hostGuard: &hostGuard,
-		}),
-		set(&bigTCP, bigTCPPart{cfg: cfg, log: log, tables: tables, datapath: &datapath, upkeep: &upkeep}),
+	// Answer the CNI plugin before etcd is needed, because etcd's volume may need a pod.
+	boot := add(&parts, &bootPart{cfg: cfg, log: log, localAPI: localAPI, cilium: cilium})
 
-		// Create the sources of the tables, and restore their saved state.
-		set(&node, nodePart{
-			cfg: cfg, log: log, tables: tables, nodeNumber: &nodeNumber, transit: &transit, datapath: &datapath,
-			encryption: &encryption, store: &store,
-		}),
-		set(&lastKnown, lastKnownPart{cfg: cfg, log: log, store: &store, datapath: &datapath, node: &node}),
-		set(&services, servicesPart{
-			cfg: cfg, log: log, tables: tables, refusals: refusals, cilium: &cilium, store: &store, routes: &routes,
-			node: &node, gatewayRows: &gatewayRows,
-		}),
-		&interfacesPart{log: log, datapath: &datapath, services: &services, gatewayPath: &gatewayPath, node: &node},
-		set(&identities, identitiesPart{
-			cfg: cfg, log: log, tables: tables, roster: roster, store: &store, pods: &pods,
-		}),
-		&boundariesPart{cfg: cfg, tables: tables, store: &store, node: &node, services: &services},
-		&clusterDrainPart{
-			cfg: cfg, log: log, clock: clock, tables: tables, store: &store, services: &services, peers: &peers,
-		},
-		set(&flows, flowsPart{
-			cfg: cfg, tables: tables, localAPI: &localAPI, store: &store, node: &node, peering: &peering,
-			history: &history,
-		}),
-		set(&flowSinks, flowSinksPart{cfg: cfg, log: log, flows: &flows}),
-		set(&gatewayRows, gatewayRowsPart{
-			cfg: cfg, log: log, tables: tables, store: &store, lastKnown: &lastKnown, gatewayObjects: &gatewayObjects,
-		}),
-		set(&gatewayPath, gatewayPathPart{
-			cfg: cfg, log: log, tables: tables, store: &store, datapath: &datapath, routes: &routes,
-			upkeep: &upkeep, node: &node, gatewayRows: &gatewayRows, gossip: &gossip, gatewayProxy: &gatewayProxy,
-			kubernetes: &kubernetes,
-		}),
-		set(&kubernetes, kubernetesPart{
-			cfg: cfg, log: log, tables: tables, refusals: refusals, cilium: &cilium, transit: &transit, node: &node,
-			services: &services, gossip: &gossip, gatewayPath: &gatewayPath,
-		}),
-		set(&handover, handoverPart{
-			cfg: cfg, log: log, tables: tables, datapath: &datapath, services: &services, kubernetes: &kubernetes,
-		}),
-		set(&inspection, inspectionPart{
-			cfg: cfg, log: log, credentials: &credentials, store: &store, kubernetes: &kubernetes,
-		}),
-		set(&policies, policiesPart{
-			cfg: cfg, log: log, tables: tables, cilium: &cilium, store: &store, datapath: &datapath, node: &node,
-			services: &services, gatewayPath: &gatewayPath, kubernetes: &kubernetes, inspection: &inspection,
-			gatewayRows: &gatewayRows, peering: &peering, l7Proxy: &l7Proxy, clock: clock,
-		}),
-		set(&flowCollector, flowCollectorPart{
-			cfg: cfg, log: log, tables: tables, store: &store, datapath: &datapath, node: &node, services: &services,
-			flows: &flows, flowSinks: &flowSinks, policies: &policies,
-		}),
-		set(&intercept, interceptPart{
-			cfg: cfg, tables: tables, store: &store, datapath: &datapath, node: &node, kubernetes: &kubernetes,
-		}),
-		set(&pods, podsPart{
-			cfg: cfg, log: log, tables: tables, cilium: &cilium, store: &store, bigTCP: &bigTCP, node: &node,
-			identities: &identities, kubernetes: &kubernetes, policies: &policies, boot: &boot, intercept: &intercept,
-			vacate: &vacate,
-		}),
-		&workloadIdentityPart{
-			cfg: cfg, log: log, tables: tables, credentials: &credentials, store: &store, services: &services,
-			kubernetes: &kubernetes,
-		},
-		set(&departed, departedPart{
-			cfg: cfg, log: log, tables: tables, roster: roster, credentials: &credentials, store: &store,
-			kubernetes: &kubernetes,
-		}),
-		set(&export, exportPart{
-			cfg: cfg, log: log, tables: tables, store: &store, services: &services, kubernetes: &kubernetes,
-			policies: &policies, departed: &departed, gossip: &gossip, boot: &boot, gatewayRows: &gatewayRows,
-			credentials: &credentials, node: &node, handover: &handover,
-		}),
-		&externalBackendsPart{cfg: cfg, log: log, store: &store, node: &node, kubernetes: &kubernetes, pods: &pods},
-		set(&gatewayObjects, gatewayObjectsPart{
-			cfg: cfg, log: log, tables: tables, store: &store, gatewayRows: &gatewayRows, gatewayPath: &gatewayPath,
-			gatewayProxy: &gatewayProxy, policies: &policies, clock: clock,
-		}),
+	// Connect to etcd, and determine the cluster ID and the node number, which the
+	// datapath needs when it loads.
+	credentials := add(&parts, &credentialsPart{cfg: cfg, log: log, clock: clock})
+	store := add(&parts, &storePart{cfg: cfg, log: log, roster: roster})
+	add(&parts, &renewalPart{cfg: cfg, credentials: credentials, store: store})
+	clusterID := add(&parts, &clusterIDPart{cfg: cfg, log: log, store: store})
+	nodeNumber := add(&parts, &nodeNumberPart{cfg: cfg, log: log, store: store})
 
-		// Create the protocols between nodes and between clusters.
-		set(&probes, probesPart{
-			cfg: cfg, log: log, tables: tables, transit: &transit, datapath: &datapath, encryption: &encryption, node: &node,
-			gossip: &gossip, pathCheck: &pathCheck, outages: &outages,
-		}),
-		set(&gossip, gossipPart{
-			cfg: cfg, log: log, tables: tables, refusals: refusals, store: &store, node: &node, export: &export,
-			gatewayPath: &gatewayPath, probes: &probes,
-		}),
-		set(&pathCheck, pathCheckPart{
-			cfg: cfg, log: log, tables: tables, datapath: &datapath, node: &node, probes: &probes, gossip: &gossip,
-		}),
-		set(&outages, outagesPart{
-			cfg: cfg, tables: tables, encryption: &encryption, node: &node, probes: &probes, pathCheck: &pathCheck,
-			gossip: &gossip, store: &store,
-		}),
-		set(&keyring, keyringPart{log: log, store: &store, gossip: &gossip}),
-		&revokedPart{cfg: cfg, store: &store, gossip: &gossip},
-		&transitLinksPart{log: log, transit: &transit, encryption: &encryption, gossip: &gossip},
-		set(&peering, peeringPart{
-			cfg: cfg, log: log, clock: clock, tables: tables, refusals: refusals, store: &store,
-			clusterID: &clusterID, transit: &transit, datapath: &datapath, node: &node, flows: &flows,
-			policies: &policies, gossip: &gossip, keyring: &keyring, peers: &peers,
-		}),
+	// Start the companion processes and examine the network. Transit links and userspace
+	// WireGuard come up while the BPF programs load.
+	companions := add(&parts, &companionsPart{cfg: cfg, log: log})
+	transit := add(&parts, &transitPart{cfg: cfg, log: log, companions: companions})
+	underlay := add(&parts, &underlayPart{cfg: cfg, log: log, nodeNumber: nodeNumber})
+	hostGuard := add(&parts, &hostGuardPart{cfg: cfg, nodeNumber: nodeNumber, underlay: underlay})
+	wireGuard := add(&parts, &wireGuardPart{
+		cfg: cfg, log: log, nodeNumber: nodeNumber, underlay: underlay, companions: companions,
+	})
 
-		// Supervise the proxies.
-		set(&gatewayProxy, gatewayProxyPart{
-			cfg: cfg, log: log, tables: tables, store: &store, datapath: &datapath, node: &node,
-			services: &services, gatewayRows: &gatewayRows, kubernetes: &kubernetes, flowCollector: &flowCollector,
-			gatewayPath: &gatewayPath, probes: &probes, companions: &companions, policies: &policies,
-		}),
-		set(&l7Proxy, l7ProxyPart{
-			cfg: cfg, log: log, tables: tables, store: &store, datapath: &datapath, node: &node,
-			services: &services, gatewayRows: &gatewayRows, inspection: &inspection, policies: &policies,
-			flowCollector: &flowCollector, probes: &probes, gatewayProxy: &gatewayProxy, companions: &companions,
-		}),
-		&restrictionsPart{
-			cfg: cfg, log: log, tables: tables, cilium: &cilium, store: &store, datapath: &datapath, upkeep: &upkeep,
-			l7Proxy: &l7Proxy, node: &node, gatewayRows: &gatewayRows,
-		},
-		&resetsPart{
-			cfg: cfg, log: log, tables: tables, datapath: &datapath, node: &node, services: &services,
-			gatewayProxy: &gatewayProxy, l7Proxy: &l7Proxy, store: &store, pathCheck: &pathCheck,
-		},
-		&connectMovesPart{log: log, tables: tables, datapath: &datapath, probes: &probes},
+	// Set up the kernel. The BPF programs come before encryption, because their guard
+	// keeps traffic that requires it from leaving in plaintext.
+	datapath := add(&parts, &datapathPart{
+		cfg: cfg, log: log, tables: tables, cilium: cilium, nodeNumber: nodeNumber, underlay: underlay,
+	})
+	routes := add(&parts, &routesPart{cfg: cfg, nodeNumber: nodeNumber, datapath: datapath})
+	firewall := add(&parts, &firewallPart{cfg: cfg, log: log, nodeNumber: nodeNumber, datapath: datapath})
+	add(&parts, &conntrackPart{cfg: cfg, tables: tables, firewall: firewall})
+	encryption := add(&parts, &encryptionPart{
+		cfg: cfg, log: log, tables: tables, store: store, nodeNumber: nodeNumber, transit: transit,
+		underlay: underlay, wireGuard: wireGuard, datapath: datapath,
+	})
+	upkeep := add(&parts, &upkeepPart{
+		cfg: cfg, log: log, cilium: cilium, vxlanPort: vxlanPort, nodeNumber: nodeNumber, underlay: underlay,
+		datapath: datapath, routes: routes, firewall: firewall, hostGuard: hostGuard,
+	})
+	bigTCP := add(&parts, &bigTCPPart{cfg: cfg, log: log, tables: tables, datapath: datapath, upkeep: upkeep})
 
-		// Contact other nodes, and watch the etcds. Handshakes and peers start
-		// their tasks immediately, so the parts that those call are above.
-		set(&prune, prunePart{
-			cfg: cfg, store: &store, transit: &transit, encryption: &encryption, node: &node, services: &services,
-			kubernetes: &kubernetes, pods: &pods, gossip: &gossip, gatewayPath: &gatewayPath,
-		}),
-		set(&followers, followersPart{
-			cfg: cfg, log: log, clock: clock, tables: tables, refusals: refusals, roster: roster, store: &store,
-			transit: &transit, datapath: &datapath, node: &node, services: &services, identities: &identities,
-			export: &export, prune: &prune, lastKnown: &lastKnown, gatewayRows: &gatewayRows,
-		}),
-		&handshakesPart{encryption: &encryption},
-		set(&scopes, scopesPart{
-			cfg: cfg, tables: tables, store: &store, datapath: &datapath, node: &node, kubernetes: &kubernetes,
-		}),
-		set(&peers, peersPart{
-			cfg: cfg, log: log, clock: clock, tables: tables, refusals: refusals, credentials: &credentials,
-			store: &store, transit: &transit, encryption: &encryption, node: &node, probes: &probes,
-			gossip: &gossip, outages: &outages, peering: &peering, prune: &prune,
-			followers: &followers, lastKnown: &lastKnown, scopes: &scopes,
-		}),
-		set(&globalDNS, globalDNSPart{
-			cfg: cfg, log: log, tables: tables, store: &store, kubernetes: &kubernetes, companions: &companions,
-			gossip: &gossip,
-		}),
-		&hostDNSPart{
-			cfg: cfg, log: log, tables: tables, store: &store, companions: &companions, node: &node,
-			services: &services,
-		},
-		&dnsDelegationPart{cfg: cfg, tables: tables, globalDNS: &globalDNS},
-		&rosterPart{cfg: cfg, log: log, roster: roster, store: &store, peers: &peers},
-		&transitConfigPart{
-			cfg: cfg, log: log, tables: tables, store: &store, transit: &transit, node: &node,
-			kubernetes: &kubernetes, peering: &peering,
-		},
+	// Create the sources of the tables, and restore their saved state. The gateway's rows
+	// come before the Services, which must not be programmed without their access controls.
+	node := add(&parts, &nodePart{
+		cfg: cfg, log: log, tables: tables, nodeNumber: nodeNumber, transit: transit, datapath: datapath,
+		encryption: encryption, store: store,
+	})
+	lastKnown := add(&parts, &lastKnownPart{cfg: cfg, log: log, store: store, datapath: datapath, node: node})
+	gatewayObjects := add(&parts, &gatewayObjectsPart{
+		cfg: cfg, log: log, tables: tables, store: store, clock: clock,
+	})
+	gatewayRows := add(&parts, &gatewayRowsPart{
+		cfg: cfg, log: log, tables: tables, store: store, lastKnown: lastKnown, gatewayObjects: gatewayObjects,
+	})
+	services := add(&parts, &servicesPart{
+		cfg: cfg, log: log, tables: tables, refusals: refusals, cilium: cilium, store: store, routes: routes,
+		node: node, gatewayRows: gatewayRows, upkeep: upkeep,
+	})
+	identities := add(&parts, &identitiesPart{cfg: cfg, log: log, tables: tables, store: store})
+	add(&parts, &boundariesPart{cfg: cfg, tables: tables, store: store, node: node, services: services})
+	clusterDrain := add(&parts, &clusterDrainPart{
+		cfg: cfg, log: log, clock: clock, tables: tables, store: store, services: services,
+	})
 
-		// Apply the tables, and serve the remaining APIs.
-		&realIPsPart{
-			cfg: cfg, tables: tables, store: &store, datapath: &datapath, routes: &routes, upkeep: &upkeep, node: &node,
-			handover: &handover,
-		},
-		set(&vacate, vacatePart{
-			log: log, tables: tables, store: &store, datapath: &datapath, node: &node, services: &services,
-			gatewayProxy: &gatewayProxy, l7Proxy: &l7Proxy,
-		}),
-		&reconcilersPart{
-			log: log, tables: tables, store: &store, clusterID: &clusterID, nodeNumber: &nodeNumber,
-			datapath: &datapath, routes: &routes, encryption: &encryption, node: &node, vacate: &vacate,
-		},
-		&retractPart{cfg: cfg, log: log, tables: tables, store: &store, datapath: &datapath, node: &node, gossip: &gossip},
-		&nativePart{cfg: cfg, log: log, tables: tables, datapath: &datapath, node: &node},
-		&movesPart{log: log, tables: tables, store: &store, datapath: &datapath, node: &node, vacate: &vacate},
-		&hostServicesPart{cfg: cfg, log: log, tables: tables, store: &store, node: &node, services: &services, pods: &pods},
-		&shutdownPart{log: log, pods: &pods, gossip: &gossip},
-		&uninstallPart{log: log, node: &node},
-		&joinedPart{cfg: cfg, tables: tables, store: &store},
-		&nodeCIDRsPart{cfg: cfg},
-		&limitationsPart{cfg: cfg, tables: tables, kubernetes: &kubernetes},
-		set(&history, historyPart{
-			cfg: cfg, log: log, clock: clock, tables: tables, store: &store, services: &services, flows: &flows,
-			kubernetes: &kubernetes, l7Proxy: &l7Proxy,
-		}),
-		&udpSocketsPart{log: log, tables: tables, datapath: &datapath},
-		&healthChecksPart{
-			cfg: cfg, log: log, tables: tables, node: &node, kubernetes: &kubernetes, gatewayProxy: &gatewayProxy,
-		},
-		&remoteAPIPart{cfg: cfg, log: log, tables: tables, localAPI: &localAPI, kubernetes: &kubernetes},
-		&hubblePart{cfg: cfg, clock: clock, flows: &flows, peering: &peering},
-		&uiPart{cfg: cfg, clock: clock, localAPI: &localAPI, peering: &peering},
-		&mapMeterPart{log: log, tables: tables, datapath: &datapath},
-		&resourcesPart{log: log},
-		&startedPart{cfg: cfg, log: log, datapath: &datapath, boot: &boot},
-	}
+	// Buffer flow records, and export them.
+	flows := add(&parts, &flowsPart{cfg: cfg, tables: tables, localAPI: localAPI, store: store, node: node})
+	flowSinks := add(&parts, &flowSinksPart{cfg: cfg, log: log, flows: flows})
+
+	// Prepare the watch of Kubernetes and the path of external clients. The API server
+	// need not be reachable yet.
+	kubernetes := add(&parts, &kubernetesPart{
+		cfg: cfg, log: log, tables: tables, refusals: refusals, cilium: cilium, services: services,
+	})
+	gatewayPath := add(&parts, &gatewayPathPart{
+		cfg: cfg, log: log, tables: tables, store: store, datapath: datapath, routes: routes, upkeep: upkeep,
+		node: node, gatewayRows: gatewayRows, kubernetes: kubernetes,
+	})
+	add(&parts, &interfacesPart{
+		log: log, datapath: datapath, services: services, gatewayPath: gatewayPath, node: node,
+	})
+	handover := add(&parts, &handoverPart{
+		cfg: cfg, log: log, tables: tables, datapath: datapath, services: services, kubernetes: kubernetes,
+	})
+
+	// Restore the policies before the pods, which are admitted only once theirs apply.
+	inspection := add(&parts, &inspectionPart{
+		cfg: cfg, log: log, credentials: credentials, store: store, kubernetes: kubernetes,
+	})
+	policies := add(&parts, &policiesPart{
+		cfg: cfg, log: log, tables: tables, cilium: cilium, store: store, datapath: datapath, node: node,
+		services: services, gatewayPath: gatewayPath, kubernetes: kubernetes, inspection: inspection,
+		gatewayRows: gatewayRows, clock: clock,
+	})
+	flowCollector := add(&parts, &flowCollectorPart{
+		cfg: cfg, log: log, tables: tables, store: store, datapath: datapath, node: node, services: services,
+		flows: flows, flowSinks: flowSinks, policies: policies,
+	})
+	intercept := add(&parts, &interceptPart{
+		cfg: cfg, tables: tables, store: store, datapath: datapath, node: node, kubernetes: kubernetes,
+	})
+	pods := add(&parts, &podsPart{
+		cfg: cfg, log: log, tables: tables, cilium: cilium, store: store, bigTCP: bigTCP, node: node,
+		identities: identities, kubernetes: kubernetes, policies: policies, boot: boot, intercept: intercept,
+	})
+	add(&parts, &podUpkeepPart{upkeep: upkeep, pods: pods})
+	add(&parts, &identityRenewalPart{log: log, roster: roster, identities: identities, pods: pods})
+	add(&parts, &workloadIdentityPart{
+		cfg: cfg, log: log, tables: tables, credentials: credentials, store: store, services: services,
+		kubernetes: kubernetes,
+	})
+	departed := add(&parts, &departedPart{
+		cfg: cfg, log: log, tables: tables, roster: roster, credentials: credentials, store: store,
+		kubernetes: kubernetes,
+	})
+	add(&parts, &externalBackendsPart{
+		cfg: cfg, log: log, store: store, node: node, kubernetes: kubernetes, pods: pods,
+	})
+
+	// Create the protocols between nodes. Gossip and the path check send their probes
+	// through the datapath, and the exporter announces its entries through gossip.
+	probes := add(&parts, &probesPart{
+		cfg: cfg, log: log, tables: tables, transit: transit, datapath: datapath, encryption: encryption,
+		node: node,
+	})
+	gossip := add(&parts, &gossipPart{
+		cfg: cfg, log: log, tables: tables, refusals: refusals, store: store, node: node, gatewayPath: gatewayPath,
+		probes: probes,
+	})
+	add(&parts, &nodeObjectPart{
+		cfg: cfg, transit: transit, node: node, services: services, kubernetes: kubernetes,
+		gatewayPath: gatewayPath, gossip: gossip,
+	})
+	export := add(&parts, &exportPart{
+		cfg: cfg, log: log, tables: tables, store: store, services: services, kubernetes: kubernetes,
+		policies: policies, departed: departed, gossip: gossip, boot: boot, gatewayRows: gatewayRows,
+		credentials: credentials, node: node, handover: handover,
+	})
+	pathCheck := add(&parts, &pathCheckPart{
+		cfg: cfg, log: log, tables: tables, datapath: datapath, node: node, probes: probes, gossip: gossip,
+	})
+	add(&parts, &probeRepliesPart{probes: probes, gossip: gossip, pathCheck: pathCheck})
+	outages := add(&parts, &outagesPart{
+		cfg: cfg, tables: tables, encryption: encryption, node: node, probes: probes, pathCheck: pathCheck,
+		gossip: gossip, store: store,
+	})
+	keyring := add(&parts, &keyringPart{log: log, store: store, gossip: gossip})
+	add(&parts, &revokedPart{cfg: cfg, store: store, gossip: gossip})
+	add(&parts, &transitLinksPart{log: log, transit: transit, encryption: encryption, gossip: gossip})
+
+	// Create the protocol between clusters.
+	peering := add(&parts, &peeringPart{
+		cfg: cfg, log: log, clock: clock, tables: tables, refusals: refusals, store: store, clusterID: clusterID,
+		transit: transit, datapath: datapath, node: node, flows: flows, policies: policies, gossip: gossip,
+		keyring: keyring, encryption: encryption,
+	})
+
+	// Supervise the proxies, which are configured from the Services and the policies.
+	gatewayProxy := add(&parts, &gatewayProxyPart{
+		cfg: cfg, log: log, tables: tables, store: store, datapath: datapath, node: node, services: services,
+		gatewayRows: gatewayRows, kubernetes: kubernetes, flowCollector: flowCollector, gatewayPath: gatewayPath,
+		probes: probes, companions: companions, policies: policies,
+	})
+	add(&parts, &gatewayAPIPart{
+		cfg: cfg, tables: tables, gatewayObjects: gatewayObjects, gatewayRows: gatewayRows,
+		gatewayPath: gatewayPath, policies: policies, gatewayProxy: gatewayProxy,
+	})
+	l7Proxy := add(&parts, &l7ProxyPart{
+		cfg: cfg, log: log, tables: tables, store: store, datapath: datapath, node: node, services: services,
+		gatewayRows: gatewayRows, inspection: inspection, policies: policies, flowCollector: flowCollector,
+		probes: probes, gatewayProxy: gatewayProxy, companions: companions,
+	})
+	add(&parts, &restrictionsPart{
+		cfg: cfg, log: log, tables: tables, cilium: cilium, store: store, datapath: datapath, upkeep: upkeep,
+		l7Proxy: l7Proxy, node: node, gatewayRows: gatewayRows,
+	})
+	add(&parts, &resetsPart{
+		cfg: cfg, log: log, tables: tables, datapath: datapath, node: node, services: services,
+		gatewayProxy: gatewayProxy, l7Proxy: l7Proxy, store: store, pathCheck: pathCheck,
+	})
+	add(&parts, &connectMovesPart{log: log, tables: tables, datapath: datapath, probes: probes})
+
+	// Contact other nodes, and watch the etcds. Handshakes and peers start their tasks
+	// immediately, so the parts that those call, or whose callbacks they use, are above.
+	prune := add(&parts, &prunePart{
+		cfg: cfg, store: store, transit: transit, encryption: encryption, node: node, services: services,
+		kubernetes: kubernetes, pods: pods, gossip: gossip, gatewayPath: gatewayPath,
+	})
+	followers := add(&parts, &followersPart{
+		cfg: cfg, log: log, clock: clock, tables: tables, refusals: refusals, roster: roster, store: store,
+		transit: transit, datapath: datapath, node: node, services: services, identities: identities,
+		export: export, prune: prune, lastKnown: lastKnown, gatewayRows: gatewayRows,
+	})
+	add(&parts, &handshakesPart{encryption: encryption})
+	scopes := add(&parts, &scopesPart{
+		cfg: cfg, tables: tables, store: store, datapath: datapath, node: node, kubernetes: kubernetes,
+	})
+	peers := add(&parts, &peersPart{
+		cfg: cfg, log: log, clock: clock, tables: tables, refusals: refusals, credentials: credentials,
+		store: store, transit: transit, encryption: encryption, node: node, probes: probes, gossip: gossip,
+		outages: outages, peering: peering, prune: prune, followers: followers, lastKnown: lastKnown,
+		scopes: scopes,
+	})
+	add(&parts, &clusterDrainAPIPart{clusterDrain: clusterDrain, peers: peers})
+
+	// Serve DNS, and configure what depends on the set of peers.
+	globalDNS := add(&parts, &globalDNSPart{
+		cfg: cfg, log: log, tables: tables, store: store, kubernetes: kubernetes, companions: companions,
+		gossip: gossip,
+	})
+	add(&parts, &hostDNSPart{
+		cfg: cfg, log: log, tables: tables, store: store, companions: companions, node: node, services: services,
+	})
+	add(&parts, &dnsDelegationPart{cfg: cfg, tables: tables, globalDNS: globalDNS})
+	add(&parts, &rosterPart{cfg: cfg, log: log, roster: roster, store: store, peers: peers})
+	add(&parts, &transitConfigPart{
+		cfg: cfg, log: log, tables: tables, store: store, transit: transit, node: node, kubernetes: kubernetes,
+		peering: peering,
+	})
+
+	// Apply the tables to the kernel. The saved peers are known by now, so the first prune
+	// removes only the state of clusters that are no longer peers.
+	add(&parts, &realIPsPart{
+		cfg: cfg, tables: tables, store: store, datapath: datapath, routes: routes, upkeep: upkeep, node: node,
+		handover: handover,
+	})
+	vacate := add(&parts, &vacatePart{
+		log: log, tables: tables, store: store, datapath: datapath, node: node, services: services,
+		gatewayProxy: gatewayProxy, l7Proxy: l7Proxy, pods: pods,
+	})
+	add(&parts, &reconcilersPart{
+		log: log, tables: tables, store: store, clusterID: clusterID, nodeNumber: nodeNumber, datapath: datapath,
+		routes: routes, encryption: encryption, node: node, vacate: vacate,
+	})
+	add(&parts, &retractPart{
+		cfg: cfg, log: log, tables: tables, store: store, datapath: datapath, node: node, gossip: gossip,
+	})
+	add(&parts, &nativePart{cfg: cfg, log: log, tables: tables, datapath: datapath, node: node})
+	add(&parts, &movesPart{log: log, tables: tables, store: store, datapath: datapath, node: node, vacate: vacate})
+
+	// Serve the remaining commands and APIs, and report on the node.
+	add(&parts, &hostServicesPart{
+		cfg: cfg, log: log, tables: tables, store: store, node: node, services: services, pods: pods,
+	})
+	add(&parts, &shutdownPart{log: log, pods: pods, gossip: gossip})
+	add(&parts, &uninstallPart{log: log, node: node})
+	add(&parts, &joinedPart{cfg: cfg, tables: tables, store: store})
+	add(&parts, &nodeCIDRsPart{cfg: cfg})
+	add(&parts, &limitationsPart{cfg: cfg, tables: tables, kubernetes: kubernetes})
+	add(&parts, &historyPart{
+		cfg: cfg, log: log, clock: clock, tables: tables, store: store, services: services, flows: flows,
+		kubernetes: kubernetes, l7Proxy: l7Proxy,
+	})
+	add(&parts, &udpSocketsPart{log: log, tables: tables, datapath: datapath})
+	add(&parts, &healthChecksPart{
+		cfg: cfg, log: log, tables: tables, node: node, kubernetes: kubernetes, gatewayProxy: gatewayProxy,
+	})
+	add(&parts, &remoteAPIPart{cfg: cfg, log: log, tables: tables, localAPI: localAPI, kubernetes: kubernetes})
+	add(&parts, &xdsPart{cfg: cfg, clock: clock, tables: tables, xdsListener: xdsListener, peering: peering})
+	add(&parts, &hubblePart{cfg: cfg, clock: clock, flows: flows, peering: peering})
+	add(&parts, &uiPart{cfg: cfg, clock: clock, localAPI: localAPI, peering: peering})
+	add(&parts, &mapMeterPart{log: log, tables: tables, datapath: datapath})
+	add(&parts, &resourcesPart{log: log})
+
+	// Finish the startup.
+	add(&parts, &startedPart{cfg: cfg, log: log, datapath: datapath, boot: boot})
+
+	return parts
 }
 
-// set initializes a part in place, so that others can refer to it.
-func set[P any](p *P, value P) *P {
-	*p = value
+// add appends a part to the list, and returns it for the parts that depend on it.
+func add[P part](parts *[]part, p P) P {
+	*parts = append(*parts, p)
 	return p
 }

@@ -41,8 +41,8 @@ func TestPartsHaveTheirDependencies(t *testing.T) {
 			at := slices.IndexFunc(parts, func(other part) bool { return reflect.ValueOf(other).Equal(value) })
 			if at < 0 {
 				t.Errorf("%T.%s is not in the list of parts", p, field.Name)
-			} else if later, tagged := at > i, field.Tag.Get("start") == "later"; later != tagged {
-				t.Errorf(`%T.%s starts later: %t, but is tagged start:"later": %t`, p, field.Name, later, tagged)
+			} else if at >= i {
+				t.Errorf("%T.%s has not started when the part does", p, field.Name)
 			}
 		}
 	}
@@ -67,6 +67,9 @@ func TestStartOrder(t *testing.T) {
 		{"transit", "datapath", "transit links come up while the programs load"},
 		{"wireGuard", "datapath", "userspace WireGuard starts while the programs load"},
 		{"bigTCP", "gatewayPath", "the upkeep runs its checks in the order in which they were added"},
+		{"xdsListener", "boot", "a port conflict must stop the agent before it changes the node"},
+		{"policies", "pods", "a pod is admitted only once its policies apply"},
+		{"outages", "peers", "it sets a callback of the probes, which the peers use at once"},
 		{"node", "handshakes", "it publishes new WireGuard keys"},
 		{"handshakes", "peers", "other nodes learn of this run as early as possible"},
 		{"peers", "reconcilers", "the first prune removes the state of clusters that are no longer peers"},

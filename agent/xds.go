@@ -9,27 +9,39 @@ import (
 	"causeway/clustermesh/table"
 )
 
-// xdsPart serves xDS to Envoy and proxyless gRPC clients.
-type xdsPart struct {
-	cfg     *Config
-	clock   wallclock.Clock
-	tables  *table.Tables
-	peering *peeringPart `start:"later"`
+// xdsListenerPart opens the xDS port, so that a conflict stops the agent before it
+// changes the node.
+type xdsListenerPart struct {
+	cfg *Config
 
 	listener net.Listener // nil if xDS is disabled
 }
 
-func (p *xdsPart) Start(_ context.Context, r *runner) (err error) {
+func (p *xdsListenerPart) Start(context.Context, *runner) (err error) {
 	p.listener, err = proxy.ListenXDS(p.cfg.XDS.Listen)
-	if p.listener != nil {
-		r.Go(p.serve)
-	}
 	return err
 }
 
-func (p *xdsPart) Close() error {
+func (p *xdsListenerPart) Close() error {
 	if p.listener != nil {
-		_ = p.listener.Close() // serve has closed it, unless a part failed to start
+		_ = p.listener.Close() // the server has closed it, unless a part failed to start
+	}
+	return nil
+}
+
+// xdsPart serves xDS to Envoy and proxyless gRPC clients.
+type xdsPart struct {
+	noClose
+	cfg         *Config
+	clock       wallclock.Clock
+	tables      *table.Tables
+	xdsListener *xdsListenerPart
+	peering     *peeringPart
+}
+
+func (p *xdsPart) Start(_ context.Context, r *runner) error {
+	if p.xdsListener.listener != nil {
+		r.Go(p.serve)
 	}
 	return nil
 }
@@ -40,5 +52,5 @@ func (p *xdsPart) serve(ctx context.Context) error {
 		Sign:  p.peering.serverSigner(),
 		Hosts: proxy.XDSHosts(p.cfg.Node.Address, p.cfg.XDS.Listen), Now: p.clock.Now,
 	}
-	return xds.Run(ctx, p.listener)
+	return xds.Run(ctx, p.xdsListener.listener)
 }

@@ -8,6 +8,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"slices"
 	"syscall"
 	"time"
 
@@ -52,6 +53,9 @@ func New(log *slog.Logger) (*Upkeep, error) {
 // each difference. It must not mistake the agent's concurrent updates for
 // external changes.
 func (u *Upkeep) Add(check func(*Repairs) error) { u.checks = append(u.checks, check) }
+
+// AddFirst is like Add, but the check runs before those added so far.
+func (u *Upkeep) AddFirst(check func(*Repairs) error) { u.checks = slices.Insert(u.checks, 0, check) }
 
 // Problems describes objects that are missing, or that other software keeps
 // removing.
