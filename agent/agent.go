@@ -1,5 +1,12 @@
 // Package agent implements the node agent as a list of parts, one per feature.
-// wiring.go lists them in start order, and parts.go runs them.
+// wiring.go lists them in start order, and parts.go runs them. A part is in the
+// file of its feature, and connects a package to the configuration, the tables and
+// earlier parts. Logic that needs no other part belongs in a package under
+// internal.
+//
+// Besides the parts, the package defines and checks the configuration (config.go,
+// load.go, check.go), and removes a stopped agent from its node (leave.go,
+// depart.go, purge.go).
 //
 // Sources write tables:
 //   - the local API (through pods and services), or Kubernetes instead

@@ -63,6 +63,6 @@ type clusterDrainAPIPart struct {
 func (p *clusterDrainAPIPart) Start(_ context.Context, r *runner) error {
 	drainer := p.clusterDrain.drainer
 	drainer.Peers = p.peers.watches.List
-	r.api.ClusterDrain = drainer
+	r.api.AddRoutes(drainer.Handle)
 	return nil
 }

@@ -3,7 +3,6 @@ package agent
 import (
 	"context"
 	"log/slog"
-	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -80,31 +79,20 @@ func (p *exportPart) Start(_ context.Context, r *runner) error {
 // awaitSources closes synced once the Services and their access controls are known.
 // Saved rows do not count: they may lack a control that peers already know of.
 func (p *exportPart) awaitSources(ctx context.Context, synced chan<- struct{}) {
-	if !p.awaitRows(ctx) {
+	if !awaitClosed(ctx, p.gatewayRows.rows.FirstListing()) {
 		return
 	}
-	p.services.awaitAddresses(ctx) // They tell which backends are stale.
-	// Without the other nodes' addresses, their forwarders would be withdrawn.
-	for len(p.cfg.Cluster.ExternalBackendCIDRs) > 0 && !p.store.channels.IsUsable(p.cfg.Cluster.ID) {
-		if !wait.Sleep(ctx, 50*time.Millisecond) {
-			return
-		}
-	}
-	select {
-	case <-p.kubernetes.source.Synced():
-		close(synced)
-	case <-ctx.Done():
-	}
-}
 
-// awaitRows returns false if ctx ends before etcd's gateway rows have been read.
-func (p *exportPart) awaitRows(ctx context.Context) bool {
-	for !p.gatewayRows.rows.Listed() {
-		if !wait.Sleep(ctx, 50*time.Millisecond) {
-			return false
-		}
+	p.services.awaitAddresses(ctx) // They tell which backends are stale.
+
+	// Without the other nodes' addresses, their forwarders would be withdrawn.
+	if len(p.cfg.Cluster.ExternalBackendCIDRs) > 0 && !awaitClosed(ctx, p.store.channels.OwnUsable()) {
+		return
 	}
-	return true
+
+	if awaitClosed(ctx, p.kubernetes.source.Synced()) {
+		close(synced)
+	}
 }
 
 // lead runs the leader's tasks other than exporting, until ctx is done.

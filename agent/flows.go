@@ -78,7 +78,7 @@ func (p *flowsPart) Start(_ context.Context, r *runner) error {
 		p.observer, p.mesh = flow.Off(name), p.newFanout(nil)
 	}
 	r.api.Observer = p.observer
-	r.api.NodeRelay = p.mesh
+	r.api.AddRoutes(p.mesh.Handle)
 	return nil
 }
 

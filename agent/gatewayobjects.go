@@ -90,7 +90,8 @@ func (p *gatewayAPIPart) Start(_ context.Context, r *runner) error {
 		Self: identity.NodeName{Cluster: p.cfg.Cluster.Name, Node: p.cfg.Node.Name},
 	}
 
-	r.api.Gateways = append(r.api.Gateways, objects, view)
+	r.api.AddRoutes(objects.Handle)
+	r.api.AddRoutes(view.Handle)
 	r.api.ListGateways = view.List
 	return nil
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"net/http"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -36,7 +37,10 @@ type globalDNSPart struct {
 func (c *Config) dnsDir() string { return filepath.Join(c.StateDir, "dns") }
 
 func (p *globalDNSPart) Start(_ context.Context, r *runner) error {
-	r.api.GlobalDNS = p.describe
+	r.api.AddRoute("GET "+api.PathGlobalDNS, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		api.Answer(w, p.describe(), nil)
+	}))
+
 	dir, err := filepath.Abs(p.cfg.dnsDir())
 	if err != nil {
 		return err

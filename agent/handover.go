@@ -56,7 +56,9 @@ func (p *handoverPart) Start(_ context.Context, r *runner) error {
 	})
 	_, err := os.Stat(p.meshFile())
 	p.sawMesh.Store(err == nil)
-	p.changed, r.api.Handover = make(chan struct{}), p
+	p.changed = make(chan struct{})
+	r.api.HandoverStage = p.Stage
+	r.api.AddRoute("GET "+api.PathHandover, p)
 	r.problems.Register(p.problems)
 	r.Go(func(ctx context.Context) error { return watch.FollowHandover(ctx, p.kubernetes.source, p.set) })
 	return p.apply(state)

@@ -35,7 +35,7 @@ func (p *hostServicesPart) Start(_ context.Context, r *runner) error {
 	if err != nil {
 		return err
 	}
-	r.api.HostServices = manager
+	r.api.AddRoutes(manager.Handle)
 	r.problems.RegisterAt(problems.HostServices, manager.Problems)
 	r.Go(manager.Run)
 	return nil

@@ -62,6 +62,7 @@ func (p *l7ProxyPart) Start(_ context.Context, r *runner) error {
 	r.bundleLog("proxy-log.txt", p.proxies.LogFile())
 	view := p.view()
 	r.api.L7 = view
+	r.api.AddRoutes(view.Handle)
 	r.problems.RegisterSection(problems.Proxies, view.Section)
 	r.api.ProxyMetrics = p.metrics
 	bpf := p.datapath.bpf

@@ -46,7 +46,7 @@ type runner struct {
 	reconcilers reconcile.Group
 	// api has the handlers and status sources of the local API. Each part sets
 	// its own in Start.
-	api server.Rooms
+	api server.Sources
 	// metrics has the collectors of parts. It is served on /metrics.
 	metrics *prometheus.Registry
 	// resources has the sources that ReportResources has registered.
@@ -112,6 +112,16 @@ func wakeUp(c chan struct{}) {
 	select {
 	case c <- struct{}{}:
 	default:
+	}
+}
+
+// awaitClosed waits until c is closed. It returns false if ctx is done first.
+func awaitClosed(ctx context.Context, c <-chan struct{}) bool {
+	select {
+	case <-c:
+		return true
+	case <-ctx.Done():
+		return false
 	}
 }
 

@@ -69,7 +69,7 @@ func (p *podsPart) Start(_ context.Context, r *runner) error {
 	if source != nil {
 		source.OnPodLabels(p.manager.Relabel)
 	}
-	r.api.Pods = p.manager
+	r.api.AddRoutes(p.manager.Handle)
 	r.problems.Register(p.manager.Problems, func() problem.List {
 		return clustermesh.LostClaims(p.tables, p.node.info.NodeName())
 	})

@@ -98,7 +98,8 @@ func (p *policiesPart) enforce(cfg policies.Config, r *runner) (err error) {
 	if p.enforcer, err = policies.New(cfg); err != nil {
 		return err
 	}
-	r.api.Policies = p.enforcer
+	r.api.AddRoutes(p.enforcer.Handle)
+	r.api.PolicyDrops = p.enforcer.Drops
 	r.api.PolicyRules = p.enforcer.AllRules
 	r.api.PolicyMode = p.enforcer.Mode
 	r.problems.Register(p.enforcer.Problems)

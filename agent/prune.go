@@ -76,9 +76,7 @@ func (p *prunePart) afterDerived(ctx context.Context, c *peers.Channel, done fun
 			sources = append(sources, p.kubernetes.redirects)
 		}
 		for _, complete := range sources {
-			select {
-			case <-complete:
-			case <-ctx.Done():
+			if !awaitClosed(ctx, complete) {
 				return
 			}
 		}

@@ -25,7 +25,7 @@ type shutdownPart struct {
 }
 
 func (p *shutdownPart) Start(_ context.Context, r *runner) error {
-	r.api.Shutdown = p
+	r.api.AddRoute("POST "+api.PathShutdown, p)
 	return nil
 }
 

@@ -4,7 +4,6 @@ import (
 	"context"
 	"log/slog"
 	"net"
-	"net/http"
 	"net/netip"
 	"path/filepath"
 	"time"
@@ -153,10 +152,10 @@ func (a *simAgent) wire() []part {
 		simPart(a.startPods),
 		&identityRenewalPart{log: log, roster: roster, identities: &a.identities, pods: renumberer},
 		simPart(a.reportWithheld),
-		&gatewayAPIPart{
+		simGatewayAPIPart{&gatewayAPIPart{
 			cfg: cfg, tables: tables, gatewayObjects: gatewayObjects, gatewayRows: &a.gatewayRows,
 			gatewayPath: gatewayPath, policies: &a.policies,
-		},
+		}},
 		simPart(a.startKubernetes),
 		simPart(a.startPeering),
 		prune,
@@ -172,6 +171,18 @@ func (a *simAgent) wire() []part {
 func set[P any](p *P, value P) *P {
 	*p = value
 	return p
+}
+
+// simGatewayAPIPart leaves its routes to the API server, if there is one.
+type simGatewayAPIPart struct{ *gatewayAPIPart }
+
+func (p simGatewayAPIPart) Start(ctx context.Context, r *runner) error {
+	others := r.api.Routes
+	err := p.gatewayAPIPart.Start(ctx, r)
+	if p.cfg.Kubernetes.Enabled() {
+		r.api.Routes = others
+	}
+	return err
 }
 
 // simStateDirPart does not probe the disk, which would take a tenth of the time.
@@ -370,7 +381,6 @@ func (a *simAgent) startAPI(_ context.Context, r *runner) error {
 	r.api.Datapath = simHealthy{}
 	r.api.Gossip = simHealthy{}
 	r.api.L7 = simHealthy{}
-	r.api.Pods = simHealthy{}
 	r.api.Kubernetes = func() *api.Kubernetes { return nil }
 	r.api.Exporter = func() *api.Exporter { return nil }
 
@@ -397,7 +407,6 @@ type simHealthy struct {
 func (simHealthy) Attach() string                          { return "tcx" }
 func (simHealthy) Drops() ([]datapath.Drop, error)         { return nil, nil }
 func (simHealthy) Overview() gossip.Overview               { return gossip.Overview{} }
-func (simHealthy) Handle(*http.ServeMux)                   {}
 func (simHealthy) Shares(bool) map[lb.PortKey]*api.Serving { return nil }
 func (simHealthy) SetPeers([]string)                       {}
 func (simHealthy) Open(string)                             {}

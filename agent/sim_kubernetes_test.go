@@ -216,7 +216,7 @@ func (a *simAgent) startKubernetes(_ context.Context, r *runner) error {
 	}
 	s := a.machine.world.apiServer
 	r.api.Services = s
-	r.api.Gateways = []interface{ Handle(*http.ServeMux) }{s}
+	r.api.AddRoutes(s.Handle)
 
 	s.mu.Lock()
 	a.copyServices(s)
@@ -224,14 +224,14 @@ func (a *simAgent) startKubernetes(_ context.Context, r *runner) error {
 	r.Go(func(ctx context.Context) error { return s.follow(ctx, func() { a.copyServices(s) }) })
 
 	synced := make(chan struct{})
-	a.export = exportPart{cfg: a.cfg, store: &a.store, gatewayRows: &a.gatewayRows}
+	a.export = exportPart{cfg: a.cfg, store: &a.store}
 	a.export.exporter = clustermesh.NewExporter(clustermesh.ExporterConfig{
 		Cluster: a.cfg.info(), Node: a.cfg.Node.Name, Store: a.etcd, Tables: a.tables, Synced: synced, Log: a.log,
 		Tell: func(clustermesh.News) {},
 	})
 	r.problems.Register(a.export.exporter.Problems)
 	r.Go(a.export.exporter.Run, infallible(func(ctx context.Context) {
-		if a.export.awaitRows(ctx) {
+		if awaitClosed(ctx, a.gatewayRows.rows.FirstListing()) {
 			close(synced)
 		}
 	}))

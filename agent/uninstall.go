@@ -19,7 +19,7 @@ type uninstallPart struct {
 }
 
 func (p *uninstallPart) Start(_ context.Context, r *runner) error {
-	r.api.Uninstall = p
+	r.api.AddRoute("POST "+api.PathUninstall, p)
 	return nil
 }
 

@@ -47,10 +47,11 @@ func (p *workloadIdentityPart) Start(_ context.Context, r *runner) error {
 		Cluster: p.cfg.Cluster.Name, Mesh: p.cfg.Gossip.Mesh, Peers: p.peerStores, Log: p.log,
 		KeyDir: p.cfg.Socket + svidDirSuffix, BundleFile: filepath.Join(p.cfg.StateDir, "trust-bundles.json"),
 	}
-	// The handlers of a nil server respond that the feature is disabled.
-	r.api.Workloads = p.server
 	r.api.WorkloadIdentity = p.status
 	if !p.cfg.WorkloadIdentity.Enabled {
+		// The handlers of a nil server respond that the feature is disabled.
+		r.api.AddRoutes(p.server.Handle)
+
 		_ = statefile.Remove(cfg.BundleFile) // stateDirPart reports a failure
 		return os.RemoveAll(cfg.KeyDir)
 	}
@@ -75,7 +76,7 @@ func (p *workloadIdentityPart) Start(_ context.Context, r *runner) error {
 	}
 	p.server = workloads.New(cfg)
 	r.problems.Register(p.server.Problems)
-	r.api.Workloads = p.server
+	r.api.AddRoutes(p.server.Handle)
 	r.Go(p.server.Run)
 	return nil
 }

@@ -13,6 +13,7 @@ import (
 	"causeway/clustermesh"
 	"causeway/clustermesh/peering/records"
 	"causeway/identity"
+	"causeway/internal/wait"
 	"causeway/kvstore"
 	"causeway/observe/api"
 )
@@ -78,13 +79,15 @@ type Channels struct {
 	restored map[identity.ClusterID]bool
 	// applied holds those that will be synced or restored once their rows are derived.
 	applied map[identity.ClusterID]bool
+	// ownUsable is closed once the local cluster is synced or restored.
+	ownUsable chan struct{}
 }
 
 // NewChannels returns a set that contains only the local cluster's channel.
 func NewChannels(own *Channel) *Channels {
 	c := &Channels{
 		own: own, peers: map[string]*Channel{}, left: map[string]records.Peer{}, synced: map[identity.ClusterID]bool{},
-		restored: map[identity.ClusterID]bool{}, applied: map[identity.ClusterID]bool{},
+		restored: map[identity.ClusterID]bool{}, applied: map[identity.ClusterID]bool{}, ownUsable: make(chan struct{}),
 	}
 	c.indexStores()
 	return c
@@ -188,6 +191,7 @@ func (c *Channels) SetSynced(id identity.ClusterID) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.synced[id] = true
+	c.announceUsableLocked(id)
 }
 
 // SetRestored records that the tables hold a cluster's last known entries and the
@@ -196,7 +200,17 @@ func (c *Channels) SetRestored(id identity.ClusterID) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.restored[id] = true
+	c.announceUsableLocked(id)
 }
+
+func (c *Channels) announceUsableLocked(id identity.ClusterID) {
+	if id == c.own.ID && !wait.IsClosed(c.ownUsable) {
+		close(c.ownUsable)
+	}
+}
+
+// OwnUsable returns a channel that is closed once IsUsable holds for the local cluster.
+func (c *Channels) OwnUsable() <-chan struct{} { return c.ownUsable }
 
 // IsUsable reports whether a cluster is synced or restored. The tables then have at
 // least the state of the kernel, but only IsSynced permits pruning it.

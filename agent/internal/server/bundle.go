@@ -168,8 +168,8 @@ func (s *Server) addPolicies(b *bundle) {
 	if s.PolicyRules != nil {
 		b.addJSON("policies/rules", s.PolicyRules(), nil)
 	}
-	if s.Policies != nil {
-		drops, err := s.Policies.Drops()
+	if s.PolicyDrops != nil {
+		drops, err := s.PolicyDrops()
 		b.addJSON("policies/drops", drops, err)
 	}
 }

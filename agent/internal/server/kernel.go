@@ -110,10 +110,10 @@ const (
 func (s *Server) explainedDrops() ([]api.BPFDrop, []<-chan struct{}, error) {
 	const maxDenied = 20
 	drops, _, err := s.bpfDrops()
-	if err != nil || s.Policies == nil {
+	if err != nil || s.PolicyDrops == nil {
 		return drops, nil, err
 	}
-	denied, err := s.Policies.Drops()
+	denied, err := s.PolicyDrops()
 	for i, d := range drops {
 		for _, f := range denied {
 			if d.Reason == datapath.DropPolicy && f.Effect == api.EffectDropped && f.Direction == d.Direction &&

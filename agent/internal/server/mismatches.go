@@ -10,7 +10,7 @@ import (
 )
 
 // addMismatches sets the Services' mismatches.
-func addMismatches(r *Rooms, txn statedb.ReadTxn, services []api.Service) {
+func addMismatches(r *Sources, txn statedb.ReadTxn, services []api.Service) {
 	find := mismatch.Finder(r.Tables, txn, r.Node.Cluster, func() []api.Peer { return r.Peers.List() })
 	for i := range services {
 		s := &services[i]
@@ -28,7 +28,7 @@ func addMismatches(r *Rooms, txn statedb.ReadTxn, services []api.Service) {
 }
 
 // addMistakes sets the mistakes in the Services' annotations.
-func addMistakes(r *Rooms, txn statedb.ReadTxn, services []api.Service) {
+func addMistakes(r *Sources, txn statedb.ReadTxn, services []api.Service) {
 	if r.MistakeFinder == nil {
 		return
 	}
@@ -39,7 +39,7 @@ func addMistakes(r *Rooms, txn statedb.ReadTxn, services []api.Service) {
 }
 
 // addImportProblems gives the Services the messages of [problem.Import].
-func addImportProblems(r *Rooms, services []api.Service) {
+func addImportProblems(r *Sources, services []api.Service) {
 	if r.ImportProblems == nil {
 		return
 	}

@@ -52,9 +52,9 @@ var readerRoutes = []string{
 	"POST " + api.PathServices + "/{namespace}/{name}/try",
 }
 
-// ServeFromAfar serves the API to users outside this node until ctx is done: to
+// ServeRemote serves the API to users outside this node until ctx is done: to
 // operators if mayChange is set, and otherwise to readers.
-func (s *Server) ServeFromAfar(ctx context.Context, listener net.Listener, mayChange bool) error {
+func (s *Server) ServeRemote(ctx context.Context, listener net.Listener, mayChange bool) error {
 	return serve(ctx, listener, authorize(newHandler(s), mayChange))
 }
 

@@ -35,12 +35,12 @@ const watchBatchInterval = 100 * time.Millisecond
 // Server serves the local API. Anyone who can open the socket has full access,
 // so the socket's mode is 0600.
 type Server struct {
-	Rooms
+	Sources
 	started time.Time
 }
 
 // New returns a Server whose uptime starts now.
-func New(rooms Rooms) *Server { return &Server{Rooms: rooms, started: time.Now()} }
+func New(sources Sources) *Server { return &Server{Sources: sources, started: time.Now()} }
 
 // Serve serves the API on listener until ctx is done.
 func (s *Server) Serve(ctx context.Context, listener net.Listener) error {
@@ -70,7 +70,6 @@ func newHandler(s *Server) http.Handler {
 	})
 	mux.HandleFunc("POST "+api.PathRotate, s.rotate)
 	mux.Handle("GET "+api.PathMetrics, metricsHandler(s.snapshot, s.ProxyMetrics, s.FlowMetrics))
-	s.L7.Handle(mux)
 	if s.Observer != nil {
 		api.HandleObserver(mux, s.Observer)
 	}
@@ -81,42 +80,14 @@ func newHandler(s *Server) http.Handler {
 	mux.HandleFunc("DELETE "+api.PathDrain, s.drain(false))
 	mux.HandleFunc("POST "+api.PathKeyring, s.keyring)
 	mux.HandleFunc("GET "+api.PathDNSDelegation, s.checkDelegation)
-	s.Pods.Handle(mux)
-	if s.Handover != nil {
-		mux.Handle("GET "+api.PathHandover, s.Handover)
-	}
-	if s.ClusterDrain != nil {
-		s.ClusterDrain.Handle(mux)
-	}
-	if s.Shutdown != nil {
-		mux.Handle("POST "+api.PathShutdown, s.Shutdown)
-	}
-	if s.Uninstall != nil {
-		mux.Handle("POST "+api.PathUninstall, s.Uninstall)
-	}
-	if s.NodeRelay != nil {
-		s.NodeRelay.Handle(mux)
-	}
-	if s.HostServices != nil {
-		s.HostServices.Handle(mux)
-	}
-	if s.GlobalDNS != nil {
-		mux.HandleFunc("GET "+api.PathGlobalDNS, func(w http.ResponseWriter, _ *http.Request) {
-			api.Answer(w, s.GlobalDNS(), nil)
-		})
-	}
-	for _, g := range s.Gateways {
-		g.Handle(mux)
-	}
-	if s.Workloads != nil {
-		s.Workloads.Handle(mux)
-	}
-	if s.Policies != nil {
-		s.Policies.Handle(mux)
-	}
 	mux.HandleFunc("POST "+api.PathServices, s.applyServices)
 	mux.HandleFunc("DELETE "+api.PathServices+"/{namespace}/{name}", s.deleteService)
 	mux.HandleFunc("POST "+api.PathServices+"/{namespace}/{name}/try", s.tryService)
+
+	for _, register := range s.Routes {
+		register(mux)
+	}
+
 	mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
 		api.Answer(w, nil, api.Missing(
 			"%s %s: not supported by this agent; check that the CLI and agent versions match", r.Method, r.URL.Path))

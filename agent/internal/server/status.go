@@ -52,8 +52,8 @@ func (s *Server) status() (api.Status, []<-chan struct{}, error) {
 	if s.FormerPeers != nil {
 		out.FormerPeers = s.FormerPeers()
 	}
-	if s.Handover != nil {
-		out.Migration = s.Handover.Stage()
+	if s.HandoverStage != nil {
+		out.Migration = s.HandoverStage()
 	}
 	if s.Routing != nil {
 		out.Routing, _ = s.Routing()
@@ -220,9 +220,9 @@ func (s *Server) services() ([]api.Service, []<-chan struct{}, error) {
 		service.Import = lb.ImportName(service.Declared)
 		out = append(out, *service)
 	}
-	addImportProblems(&s.Rooms, out)
-	addMismatches(&s.Rooms, txn, out)
-	addMistakes(&s.Rooms, txn, out)
+	addImportProblems(&s.Sources, out)
+	addMismatches(&s.Sources, txn, out)
+	addMistakes(&s.Sources, txn, out)
 	_, staleChanged := s.Tables.Stale.AllWatch(txn)
 	applied = append(applied, staleChanged)
 	if s.Node.Chained {

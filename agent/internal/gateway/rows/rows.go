@@ -57,6 +57,8 @@ type Rows struct {
 	loaded, distrust bool
 	// advanced wakes Keep when the state changes.
 	advanced chan struct{}
+	// firstListing is closed once etcd has been read.
+	firstListing chan struct{}
 
 	mu    sync.Mutex
 	state standing.State
@@ -79,7 +81,7 @@ type Rows struct {
 // New returns a source that has read nothing yet.
 func New(cfg Config) *Rows {
 	return &Rows{
-		cfg: cfg, advanced: make(chan struct{}, 1),
+		cfg: cfg, advanced: make(chan struct{}, 1), firstListing: make(chan struct{}),
 		inUse: map[routing.Key]struct{}{}, missing: map[routing.Key]struct{}{}, rejected: map[string]error{},
 	}
 }
@@ -94,6 +96,9 @@ func (r *Rows) Listed() bool {
 	defer r.mu.Unlock()
 	return r.state.IsListed()
 }
+
+// FirstListing returns a channel that is closed once Listed is true.
+func (r *Rows) FirstListing() <-chan struct{} { return r.firstListing }
 
 // Complete reports whether the tables hold every row, so that entries without a
 // row may be deleted from the kernel and from a running proxy. It is never true in
@@ -158,6 +163,9 @@ func (r *Rows) apply(batch kvstore.Batch) (changed bool, err error) {
 	// A cluster that has never had a leader has no mark, and no rows either.
 	state := standing.Listed(len(r.missing) == 0)
 	changed = state != r.state || marked != r.marked
+	if !r.state.IsListed() {
+		close(r.firstListing)
+	}
 	r.state = state
 	r.marked = marked
 	r.hadAll = r.hadAll || marked

@@ -28,8 +28,13 @@ import (
 	"causeway/tunnel/transit"
 )
 
-// Rooms holds the agent components that the local API exposes.
-type Rooms struct {
+// Sources holds what the server reads for the responses that span features: the status,
+// the metrics and the support bundle. It also has the routes that features serve themselves.
+type Sources struct {
+	// Routes register the handlers of features. Remote readers and the UI reach a
+	// route only if their allow-lists name it.
+	Routes []func(*http.ServeMux)
+
 	// Device is the VXLAN device's name.
 	Device string
 
@@ -69,39 +74,14 @@ type Rooms struct {
 	ImportProblems func() problem.List
 	// FormerPeers returns api.Status.FormerPeers.
 	FormerPeers func() []string
-	// Pods registers its own handlers for this node's pods.
-	Pods interface{ Handle(*http.ServeMux) }
-	// Handover serves api.PathHandover. It is nil without cluster.standby.
-	Handover interface {
-		http.Handler
-		Stage() string
-	}
-	// ClusterDrain registers the handlers of "clustermesh drain --cluster". It
-	// may be nil.
-	ClusterDrain interface{ Handle(*http.ServeMux) }
-	// Shutdown serves api.PathShutdown. It may be nil.
-	Shutdown http.Handler
-	// Uninstall serves api.PathUninstall. It may be nil.
-	Uninstall http.Handler
-	// NodeRelay serves api.PathAtNode. It may be nil.
-	NodeRelay interface{ Handle(*http.ServeMux) }
-	// HostServices serves "clustermesh service expose". It may be nil.
-	HostServices interface{ Handle(*http.ServeMux) }
-	// GlobalDNS returns what "global-dns list" shows. It may be nil.
-	GlobalDNS func() api.GlobalDNS
-	// Gateways register the handlers of "clustermesh gateway".
-	Gateways []interface{ Handle(*http.ServeMux) }
+	// HandoverStage returns api.Status.Migration. It is nil without cluster.standby.
+	HandoverStage func() string
 	// ListGateways returns what "gateway list" shows. It may be nil.
 	ListGateways func(context.Context) api.GatewayList
-	// Workloads registers the handlers of "clustermesh svid", and WorkloadIdentity
-	// returns nil while that feature is disabled. Either may be nil.
-	Workloads        interface{ Handle(*http.ServeMux) }
+	// WorkloadIdentity returns nil while that feature is disabled. It may be nil.
 	WorkloadIdentity func() *api.WorkloadIdentity
-	// Policies may be nil.
-	Policies interface {
-		Handle(*http.ServeMux)
-		Drops() ([]api.PolicyFlow, error)
-	}
+	// PolicyDrops lists the flows that policies have denied. It may be nil.
+	PolicyDrops func() ([]api.PolicyFlow, error)
 
 	// PolicyRules lists the node's policies for a bundle. It may be nil.
 	PolicyRules func() []api.PolicyRules
@@ -183,6 +163,14 @@ type Rooms struct {
 	DescribeNetwork func(ctx context.Context, add func(name string, data []byte, err error))
 }
 
+// AddRoutes adds a feature's handlers. The server calls register once for each of its listeners.
+func (s *Sources) AddRoutes(register func(*http.ServeMux)) { s.Routes = append(s.Routes, register) }
+
+// AddRoute adds one handler, with a pattern of [http.ServeMux].
+func (s *Sources) AddRoute(pattern string, handler http.Handler) {
+	s.AddRoutes(func(mux *http.ServeMux) { mux.Handle(pattern, handler) })
+}
+
 // Datapath reads datapath state from the kernel.
 type Datapath interface {
 	Attach() string
@@ -240,9 +228,8 @@ type Services interface {
 	Delete(ctx context.Context, name lb.Name) error
 }
 
-// L7 reports on L7 load balancing and registers its own handlers.
+// L7 reports on L7 load balancing.
 type L7 interface {
 	// Shares reports how the pods' proxy, or the gateway's, divides requests.
 	Shares(gateway bool) map[lb.PortKey]*api.Serving
-	Handle(mux *http.ServeMux)
 }

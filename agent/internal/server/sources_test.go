@@ -44,7 +44,6 @@ func (fakeComponents) ListFrontends() ([]datapath.FrontendEntry, error) { return
 func (fakeComponents) State(statedb.ReadTxn) api.Encryption             { return api.Encryption{} }
 func (fakeComponents) Overview() gossip.Overview                        { return gossip.Overview{} }
 func (fakeComponents) Shares(bool) map[lb.PortKey]*api.Serving          { return nil }
-func (fakeComponents) Handle(*http.ServeMux)                            {}
 func (fakeComponents) Delete(context.Context, lb.Name) error {
 	return api.Missing("there is no such service")
 }
@@ -82,11 +81,11 @@ func newIdleServer(t *testing.T) *Server {
 		return problem.List{problem.New(problem.Listen, "the port is taken"), problem.New(problem.Other, "the roof leaks")}
 	})
 
-	return New(Rooms{
+	return New(Sources{
 		Node: node, Version: "1", Config: map[string]string{"socket": "here"}, Now: time.Now,
 		Tables: tables, Refusals: refusals, Channels: channels, Problems: checks,
 		Datapath: fakeComponents{}, Encryption: fakeComponents{}, Gossip: fakeComponents{}, Peers: noPeers{},
-		Certs: noCerts{}, Pods: fakeComponents{}, Services: fakeComponents{}, L7: fakeComponents{},
+		Certs: noCerts{}, Services: fakeComponents{}, L7: fakeComponents{},
 		Kubernetes: func() *api.Kubernetes { return nil }, Exporter: func() *api.Exporter { return nil },
 		Repairs:        func() map[string]uint64 { return nil },
 		ConntrackDrops: func() (host.ConntrackDrops, error) { return host.ConntrackDrops{Full: 3}, nil },
@@ -102,7 +101,7 @@ func get(t *testing.T, h http.Handler, method, path string) (int, []byte) {
 	return w.Code, w.Body.Bytes()
 }
 
-func TestStatusSaysWhatEachRoomSays(t *testing.T) {
+func TestStatusSaysWhatEachSourceSays(t *testing.T) {
 	h := newHandler(newIdleServer(t))
 	_, body := get(t, h, "GET", api.PathStatus)
 	var status api.Status
