@@ -58,8 +58,8 @@ func (p *exportPart) Start(_ context.Context, r *runner) error {
 	p.exporter = clustermesh.NewExporter(clustermesh.ExporterConfig{
 		Cluster: p.cfg.info(), Node: p.cfg.Node.Name, Store: p.store.etcd, Tables: p.tables,
 		Synced: synced, External: p.node.external, Log: p.log,
-		Tell:      p.gossip.publishNews,
-		Meanwhile: p.lead,
+		Tell:         p.gossip.publishNews,
+		WhileLeading: p.lead,
 		KnowsBackends: func() bool {
 			return wait.IsClosed(p.kubernetes.source.Synced()) && p.store.channels.IsUsable(p.cfg.Cluster.ID)
 		},

@@ -86,12 +86,12 @@ func (e *Exporter) act(ctx context.Context) error {
 	e.setState(ExporterState{Leader: e.Node, Self: true, Since: now.UTC()})
 	defer e.setState(ExporterState{})
 	e.Log.Info("this agent is the service exporter until etcd is back", "term", term)
-	var besides sync.WaitGroup
-	defer besides.Wait()
+	var leaderWork sync.WaitGroup
+	defer leaderWork.Wait()
 	ctx, end := context.WithCancel(ctx)
 	defer end()
-	if e.Meanwhile != nil {
-		besides.Go(func() { e.Meanwhile(ctx) })
+	if e.WhileLeading != nil {
+		leaderWork.Go(func() { e.WhileLeading(ctx) })
 	}
 	tick := time.NewTicker(actingInterval)
 	defer tick.Stop()

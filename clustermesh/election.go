@@ -259,15 +259,15 @@ func (e *Exporter) serve(ctx context.Context, held *kvstore.Held, term uint64, e
 	e.setState(ExporterState{Leader: e.Node, Self: true, Since: e.election.leader.Since})
 	e.Log.Info("this agent is now the service exporter", "term", term)
 	leading, end := context.WithCancel(ctx)
-	var besides sync.WaitGroup
-	if e.Meanwhile != nil {
+	var leaderWork sync.WaitGroup
+	if e.WhileLeading != nil {
 		elected := e.election.leader
-		besides.Go(func() { e.shareProblems(leading, elected) })
-		besides.Go(func() { e.Meanwhile(leading) })
+		leaderWork.Go(func() { e.shareProblems(leading, elected) })
+		leaderWork.Go(func() { e.WhileLeading(leading) })
 	}
 	err := e.lead(ctx, held, term, elections)
 	end()
-	besides.Wait()
+	leaderWork.Wait()
 	e.setState(ExporterState{})
 	e.Log.Info("this agent is no longer the service exporter", "reason", err)
 	if e.election.leader.revision == held.Revision {

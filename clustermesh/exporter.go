@@ -41,10 +41,10 @@ type ExporterConfig struct {
 	// Incarnation returns the start of a node's agent in Unix nanoseconds, or 0 if
 	// gossip does not know it. If it is nil, this agent publishes only when elected.
 	Incarnation func(node string) uint64
-	// Meanwhile, if not nil, runs other leader-only work while this agent is
+	// WhileLeading, if not nil, runs other leader-only work while this agent is
 	// the leader. It must return when its context is done.
-	Meanwhile func(context.Context)
-	Log       *slog.Logger
+	WhileLeading func(context.Context)
+	Log          *slog.Logger
 }
 
 // Exporter publishes a Kubernetes cluster's exported services and backends to

@@ -522,7 +522,7 @@ func TestOneIsElected(t *testing.T) {
 		for i := range 5 {
 			name := fmt.Sprintf("node%d", i+1)
 			k := newKube(t, name, store.Client())
-			k.exporter.Meanwhile = func(ctx context.Context) {
+			k.exporter.WhileLeading = func(ctx context.Context) {
 				busy.Store(name, true)
 				<-ctx.Done()
 				busy.Delete(name)

@@ -17,7 +17,7 @@ const (
 	maxLeaderProblemBytes = 500
 )
 
-// SetLeaderProblems replaces the problems of ExporterConfig.Meanwhile's work. Every
+// SetLeaderProblems replaces the problems of ExporterConfig.WhileLeading's work. Every
 // agent reports them, since users rarely ask the leader. It never blocks.
 func (e *Exporter) SetLeaderProblems(all problem.List) {
 	var problems problem.List
