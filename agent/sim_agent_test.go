@@ -4,7 +4,6 @@ import (
 	"context"
 	"log/slog"
 	"net"
-	"net/http"
 	"net/netip"
 	"path/filepath"
 	"time"
@@ -106,6 +105,7 @@ func (a *simAgent) wire() []part {
 		cfg: cfg, log: log, tables: tables, refusals: refusals, cilium: cilium, store: store, node: node,
 		gatewayRows: &a.gatewayRows,
 	}
+	clusterDrain := &clusterDrainPart{cfg: cfg, log: log, clock: clock, tables: tables, store: store, services: services}
 	gatewayObjects := new(gatewayObjectsPart)
 	lastKnown := &lastKnownPart{cfg: cfg, log: log, store: store, datapath: &a.datapath, node: node}
 	prune := &prunePart{
@@ -124,7 +124,7 @@ func (a *simAgent) wire() []part {
 	a.peering = peeringPart{
 		cfg: cfg, log: log, clock: clock, tables: tables, refusals: refusals, store: store, clusterID: new(clusterIDPart),
 		transit: transit, datapath: &a.datapath, node: node, flows: new(flowsPart), policies: &a.policies,
-		gossip: gossip, keyring: new(keyringPart), peers: &a.peers,
+		gossip: gossip, keyring: new(keyringPart),
 	}
 	a.peers = peersPart{
 		cfg: cfg, log: log, clock: clock, tables: tables, refusals: refusals, credentials: &credentialsPart{cfg: cfg},
@@ -140,32 +140,49 @@ func (a *simAgent) wire() []part {
 		simStorePart{a},
 		simPart(a.startNode),
 		lastKnown,
-		simPart(services.derive),
-		set(&a.identities, identitiesPart{
-			cfg: cfg, log: log, tables: tables, roster: roster, store: store, pods: renumberer,
-		}),
-		&boundariesPart{cfg: cfg, tables: tables, store: store, node: node, services: services},
-		&clusterDrainPart{
-			cfg: cfg, log: log, clock: clock, tables: tables, store: store, services: services, peers: &a.peers,
-		},
+		set(gatewayObjects, gatewayObjectsPart{cfg: cfg, log: log, clock: clock, tables: tables, store: store}),
 		set(&a.gatewayRows, gatewayRowsPart{
 			cfg: cfg, log: log, tables: tables, store: store, lastKnown: lastKnown, gatewayObjects: gatewayObjects,
 		}),
+		simPart(services.derive),
+		set(&a.identities, identitiesPart{cfg: cfg, log: log, tables: tables, store: store}),
+		&boundariesPart{cfg: cfg, tables: tables, store: store, node: node, services: services},
+		clusterDrain,
 		simPart(a.startPolicies),
 		simPart(a.startPods),
+		&identityRenewalPart{log: log, roster: roster, identities: &a.identities, pods: renumberer},
 		simPart(a.reportWithheld),
-		set(gatewayObjects, gatewayObjectsPart{
-			cfg: cfg, log: log, clock: clock, tables: tables, store: store, gatewayRows: &a.gatewayRows,
+		simGatewayAPIPart{&gatewayAPIPart{
+			cfg: cfg, tables: tables, gatewayObjects: gatewayObjects, gatewayRows: &a.gatewayRows,
 			gatewayPath: gatewayPath, policies: &a.policies,
-		}),
+		}},
 		simPart(a.startKubernetes),
 		simPart(a.startPeering),
 		prune,
 		followers,
 		simPart(a.startPeers),
+		&clusterDrainAPIPart{clusterDrain: clusterDrain, peers: &a.peers},
 		simPart(a.startReconcilers),
 		simPart(a.startAPI),
 	}
+}
+
+// set initializes a part in place, so that others can refer to it.
+func set[P any](p *P, value P) *P {
+	*p = value
+	return p
+}
+
+// simGatewayAPIPart leaves its routes to the API server, if there is one.
+type simGatewayAPIPart struct{ *gatewayAPIPart }
+
+func (p simGatewayAPIPart) Start(ctx context.Context, r *runner) error {
+	others := r.api.Routes
+	err := p.gatewayAPIPart.Start(ctx, r)
+	if p.cfg.Kubernetes.Enabled() {
+		r.api.Routes = others
+	}
+	return err
 }
 
 // simStateDirPart does not probe the disk, which would take a tenth of the time.
@@ -364,7 +381,6 @@ func (a *simAgent) startAPI(_ context.Context, r *runner) error {
 	r.api.Datapath = simHealthy{}
 	r.api.Gossip = simHealthy{}
 	r.api.L7 = simHealthy{}
-	r.api.Pods = simHealthy{}
 	r.api.Kubernetes = func() *api.Kubernetes { return nil }
 	r.api.Exporter = func() *api.Exporter { return nil }
 
@@ -391,7 +407,6 @@ type simHealthy struct {
 func (simHealthy) Attach() string                          { return "tcx" }
 func (simHealthy) Drops() ([]datapath.Drop, error)         { return nil, nil }
 func (simHealthy) Overview() gossip.Overview               { return gossip.Overview{} }
-func (simHealthy) Handle(*http.ServeMux)                   {}
 func (simHealthy) Shares(bool) map[lb.PortKey]*api.Serving { return nil }
 func (simHealthy) SetPeers([]string)                       {}
 func (simHealthy) Open(string)                             {}
