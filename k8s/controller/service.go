@@ -77,8 +77,8 @@ func requestAnnotation(s *corev1.Service) string {
 
 // requestedIPs parses an annotation or, if that is "", spec.loadBalancerIP.
 func requestedIPs(s *corev1.Service, annotation string) (ips []netip.Addr, err error) {
-	//lint:ignore SA1019 Services and load balancers still use it.
 	source := "spec.loadBalancerIP"
+	//lint:ignore SA1019 Services and load balancers still use it.
 	text := s.Spec.LoadBalancerIP
 	if annotation != "" {
 		source = "annotation " + annotation

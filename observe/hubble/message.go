@@ -64,9 +64,12 @@ func (e Event) Flow() *flowpb.Flow {
 		}
 	}
 	e.addPolicies(f)
-	//lint:ignore SA1019 Hubble still sends these, and its CLI prints Summary on every line.
+
+	//lint:ignore SA1019 Hubble's CLI prints it on every line.
 	f.Summary = printable(e.summary())
+	//lint:ignore SA1019 Hubble still sends it.
 	f.Reply = e.Reply
+	//lint:ignore SA1019 Hubble still sends it.
 	f.DropReason = uint32(f.DropReasonDesc)
 	return f
 }
