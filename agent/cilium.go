@@ -156,7 +156,7 @@ func (p *ciliumPart) problems() problem.List {
 			return s.Cluster == p.cfg.Cluster.Name
 		}) {
 			return problem.List{problem.New(problem.PodNetwork,
-				"Cilium's ClusterMesh is enabled (Service %s), and %s", name, cilium.MeshAdvice)}
+				"Cilium's ClusterMesh is enabled (Service %s), and %s", name, cilium.MeshAdvice())}
 		}
 	}
 	return nil

@@ -255,3 +255,16 @@ func TestInstallSetsTheVXLANPort(t *testing.T) {
 		t.Errorf("WireGuard's port: %+v", got)
 	}
 }
+
+func TestSetupJobNamesHelmValues(t *testing.T) {
+	values := filepath.Join(t.TempDir(), "values.yaml")
+	text := "{clusterName: east, mode: cni, podCIDRs: [10.1.0.0/16], routeByAddress: true, setup: {check: false}}"
+	if err := os.WriteFile(values, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+
+	got := runCLI(t, nil, "prepare-cluster", "--kubeconfig", emptyCluster(t), "--release", "causeway", "--values", values)
+	if got.code != cli.ExitUsage || !strings.Contains(got.err, "routeByAddress=true requires mode=chained") {
+		t.Errorf("got %+v", got)
+	}
+}

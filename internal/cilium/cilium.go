@@ -8,10 +8,12 @@ package cilium
 
 import (
 	"encoding/json"
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
 
+	"causeway/internal/helmvalues"
 	"causeway/internal/ports"
 )
 
@@ -40,9 +42,13 @@ func WireGuardPorts() []uint16 { return []uint16{ports.OtherWireGuard, ports.Oth
 // Advice for the configurations that cannot work.
 const (
 	NetkitAdvice = "Causeway attaches only to veths: set Cilium's Helm value bpf.datapathMode=veth and replace the nodes"
-	MeshAdvice   = "both would handle service.cilium.io/global Services: pass --standby and run \"clustermesh migrate mesh\", or run \"cilium clustermesh disable\" first"
-	MCSAdvice    = "Both ClusterMesh and Causeway would write ServiceImports: take over with --standby and \"clustermesh migrate mesh\", and then set Cilium's clustermesh.mcsapi.enabled to false"
 )
+
+// MeshAdvice is the advice for a cluster in which ClusterMesh is enabled.
+func MeshAdvice() string {
+	return fmt.Sprintf(`both would handle service.cilium.io/global Services: %s and run "clustermesh migrate mesh", `+
+		`or run "cilium clustermesh disable" first`, helmvalues.Pass(helmvalues.Setting("standby", true)))
+}
 
 // InChain reports whether a CNI configuration in dir calls Cilium's plugin, and
 // whether the directory has any configuration. Only the first one counts, as in

@@ -1,8 +1,9 @@
 // Package helmvalues words advice for the tool that manages a cluster: the flags of
 // "clustermesh upgrade", or the values of the Helm chart.
 //
-// A message names an install option as an [Upgrade], which becomes text when the message
-// is formatted.
+// A message never spells an install flag. The installer's own messages name an option as a
+// [Phrase], and those of a running installation as an [Upgrade]. Both become text when the
+// message is formatted.
 package helmvalues
 
 import (
@@ -32,13 +33,14 @@ func Run(flag, argument string) Upgrade {
 // Reapply is the instruction to upgrade with the same options, which restores missing objects.
 func Reapply() Upgrade { return Upgrade{imperative: true} }
 
-// String words the upgrade for Helm while [Managed] is true, and otherwise for the CLI.
+// String words the upgrade for Helm while [Managed] is true or [WordForChart] is in effect,
+// and otherwise for the CLI.
 func (u Upgrade) String() string {
 	if u == (Upgrade{}) {
 		return ""
 	}
 
-	verb, object := u.phrase(Managed())
+	verb, object := u.phrase(forChart.Load() || Managed())
 	if u.imperative {
 		return verb + " " + object
 	}
@@ -80,8 +82,8 @@ func assignment(flag, argument string) (text string, exists bool) {
 	return text, option.Value != ""
 }
 
-// Errorf returns an error that is formatted whenever it is read. A sentinel that names an
-// [Upgrade] needs that to follow a handover to Helm.
+// Errorf returns an error that is formatted whenever it is read. A sentinel that names a
+// [Phrase] or an [Upgrade] needs that, because it is made before the wording is known.
 func Errorf(format string, args ...any) error { return &lateError{format: format, args: args} }
 
 type lateError struct {

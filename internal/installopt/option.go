@@ -26,7 +26,8 @@ type Option struct {
 	Since string
 	// Stored is the dotted name in the stored options if it differs from Value, or NotStored.
 	Stored string
-	// Usage is the flag's help. Doc replaces it in values.yaml and the reference.
+	// Usage is the flag's help. Doc replaces it in values.yaml and the reference, and
+	// must do so if Usage names another flag.
 	Usage, Doc string
 
 	// Default is the flag's default. A boolean flag must have one.
@@ -144,23 +145,6 @@ func (o Option) ResetDependents(options any) {
 			FieldAt(options, name).SetZero()
 		}
 	}
-}
-
-// Check applies Min, Max and Pattern, unless the option is zero. An agent would
-// reject the same values, but only by failing to start.
-func (o Option) Check(options any) error {
-	switch v := reflect.Indirect(o.In(options)); {
-	case !v.IsValid() || v.IsZero():
-	case o.Pattern != "":
-		if !regexp.MustCompile("^(" + o.Pattern + ")$").MatchString(v.String()) {
-			return fmt.Errorf("--%s: want %s", o.Flag, o.Want) // A URL may hold a password.
-		}
-	case o.Max != 0:
-		if n := v.Convert(reflect.TypeFor[float64]()).Float(); !(n >= o.Min && n <= o.Max) {
-			return fmt.Errorf("--%s %v: want %.0f to %.0f", o.Flag, v, o.Min, o.Max)
-		}
-	}
-	return nil
 }
 
 // AgentKey splits Agent. The section of a top-level key is empty.

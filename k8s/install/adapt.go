@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 
+	"causeway/internal/helmvalues"
 	"causeway/internal/installopt"
 	"causeway/k8s/install/internal/detect"
 	"causeway/k8s/install/internal/podnetwork"
@@ -61,9 +62,9 @@ func (c *Cluster) adaptStore(ctx context.Context, s podnetwork.Survey, o *option
 	if chosen := chooseNodes(eligible, members); len(chosen) == members {
 		o.Etcd.Nodes = chosen
 		f.Warnings = append(f.Warnings,
-			fmt.Sprintf("there is no default StorageClass, so etcd stores its data on the disks of %s. "+
-				"Members move when nodes are drained. To outlive the loss of all nodes, "+
-				"the data needs --etcd-storage-class", summarizeNodes(chosen)))
+			fmt.Sprintf("there is no default StorageClass, so etcd stores its data on the disks of %s. Members "+
+				"move when nodes are drained. To outlive the loss of all nodes, the data needs %s",
+				summarizeNodes(chosen), helmvalues.Name("etcd-storage-class")))
 	}
 	return nil
 }

@@ -11,6 +11,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"causeway/internal/helmvalues"
 	"causeway/k8s/install/internal/chart"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/options"
@@ -57,8 +58,11 @@ func checkAgentsStay(nodes []corev1.Node, has, wanted options.Workload) error {
 	if len(lost) == 0 {
 		return nil
 	}
-	return fmt.Errorf("--agent-node-selector and --agent-tolerations would remove the agent from %s without "+
-		"cleaning up, and new pods might not start there: "+
-		"keep them selected and tolerated, "+
-		"or run clustermesh uninstall without --purge and install with the new settings", summarizeNodes(lost))
+
+	uninstall := helmvalues.Either("clustermesh uninstall without --purge", "helm uninstall")
+	return fmt.Errorf("%s and %s would remove the agent from %s without cleaning up, "+
+		"and new pods might not start there: keep them selected and tolerated, "+
+		"or run %s and install with the new settings",
+		helmvalues.Name("agent-node-selector"), helmvalues.Name("agent-tolerations"), summarizeNodes(lost),
+		uninstall)
 }

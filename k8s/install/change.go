@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"causeway/internal/helmvalues"
 	"causeway/k8s/install/internal/detect"
 	"causeway/k8s/install/internal/naming"
 	"causeway/k8s/install/options"
@@ -41,9 +42,10 @@ func (c *Cluster) Plan(ctx context.Context, has, o *options.Options, p options.P
 			return f, err
 		}
 		if !p.SkipChecks && o.ClusterID != 0 && o.ClusterID != has.ClusterID {
-			return f, fmt.Errorf("--cluster-id: cannot change the installed value %d to %d: peers and running pods' "+
-				"identities use the ID; 0 lets the cluster pick a free one when it connects, "+
-				"and --check=false proceeds anyway", has.ClusterID, o.ClusterID)
+			return f, fmt.Errorf("%s: cannot change the installed value %d to %d: "+
+				"peers and running pods' identities use the ID; "+
+				"0 lets the cluster pick a free one when it connects, and %s proceeds anyway",
+				helmvalues.Name("cluster-id"), has.ClusterID, o.ClusterID, helmvalues.Setting("check", false))
 		}
 		if !p.SkipChecks {
 			f.Warnings, err = c.CheckAgentChange(ctx, *has, *o, p.SkipVirtual)
@@ -130,8 +132,8 @@ func (c *Cluster) admit(ctx context.Context, has *options.Options, o options.Opt
 		return err
 	}
 	if o.NodeCIDRs.Allocate && c.api.OlderThan(ctx, naming.AdmissionSince) {
-		return fmt.Errorf("--allocate-node-cidrs requires Kubernetes %s or later, "+
-			"whose admission policies limit the controller's access to Nodes", naming.AdmissionSince)
+		return fmt.Errorf("%s requires Kubernetes %s or later, whose admission policies limit the controller's "+
+			"access to Nodes", helmvalues.Setting("allocate-node-cidrs", true), naming.AdmissionSince)
 	}
 	if err := c.preflight.checkMonitoring(ctx, o); err != nil {
 		return err

@@ -12,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/util/version"
 
+	"causeway/internal/helmvalues"
 	"causeway/k8s/install/internal/chart"
 	"causeway/k8s/install/internal/detect"
 	"causeway/k8s/install/internal/kube"
@@ -123,7 +124,8 @@ func (pf preflight) checkAddresses(ctx context.Context, o options.Options) error
 		return err
 	}
 	if why := s.OutsideNodeCIDRs(); why != "" {
-		return fmt.Errorf("routing by node CIDR cannot work, because %s: install with --route-by-address", why)
+		return fmt.Errorf("routing by node CIDR cannot work, because %s: install with %s",
+			why, helmvalues.Setting("route-by-address", true))
 	}
 	return nil
 }
@@ -167,10 +169,10 @@ func (pf preflight) checkStorage(ctx context.Context, o options.Options) error {
 		names = append(names, class.GetName())
 	}
 	if o.Etcd.StorageClass != "" {
-		return fmt.Errorf("there is no StorageClass %s for the etcd volumes: pass --etcd-storage-class with one of %s",
-			o.Etcd.StorageClass, orNone(names))
+		return fmt.Errorf("there is no StorageClass %s for the etcd volumes: %s one of %s",
+			o.Etcd.StorageClass, helmvalues.PassWith("etcd-storage-class"), orNone(names))
 	}
-	return fmt.Errorf("%w: pass --etcd-storage-class with one of %s", errNoDefaultClass, orNone(names))
+	return fmt.Errorf("%w: %s one of %s", errNoDefaultClass, helmvalues.PassWith("etcd-storage-class"), orNone(names))
 }
 
 // checkNodes rejects more etcd members than nodes, since each member needs its own.
@@ -180,15 +182,15 @@ func (pf preflight) checkNodes(ctx context.Context, o options.Options) error {
 		return fmt.Errorf("the API server %s: list Nodes: %w", pf.api.Host, err)
 	}
 	if n := len(nodes); n < o.Etcd.Members {
-		return fmt.Errorf("the cluster has %d nodes, but the %d etcd members need one each: pass --etcd-members 1",
-			n, o.Etcd.Members)
+		return fmt.Errorf("the cluster has %d nodes, but the %d etcd members need one each: %s",
+			n, o.Etcd.Members, helmvalues.Pass(helmvalues.Setting("etcd-members", 1)))
 	}
 	return checkStoreNodes(nodes, o)
 }
 
 func orNone(names []string) string {
 	if len(names) == 0 {
-		return "(there is none; --etcd-nodes stores the data on the nodes' disks)"
+		return fmt.Sprintf("(there is none; %s stores the data on the nodes' disks)", helmvalues.Name("etcd-nodes"))
 	}
 	return strings.Join(names, ", ")
 }

@@ -10,6 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/version"
 
 	"causeway/internal/cilium"
+	"causeway/internal/helmvalues"
 	"causeway/k8s/install/options"
 )
 
@@ -34,16 +35,15 @@ func (pf preflight) checkCilium(ctx context.Context, o options.Options) error {
 			"upgrade it to 1.14 or later, and reboot the nodes", found, v))
 	}
 	if !o.RouteByAddress {
-		errs = append(errs, fmt.Errorf(
-			"%s can give pods the addresses that Causeway reserves in a Node's pod CIDR: pass --route-by-address",
-			found))
+		errs = append(errs, fmt.Errorf("%s can give pods the addresses that Causeway reserves in a Node's pod "+
+			"CIDR: %s", found, helmvalues.Pass(helmvalues.Setting("route-by-address", true))))
 	}
 	if o.EncryptsPods() {
 		errs = append(errs, fmt.Errorf("%s %s", found, cilium.EncryptionAdvice))
 	}
 	if slices.Contains(o.Ports.WireGuard, cilium.WireGuardPort) {
-		errs = append(errs, fmt.Errorf("%s needs UDP port %d for WireGuard: pass other --wireguard-ports",
-			found, cilium.WireGuardPort))
+		errs = append(errs, fmt.Errorf("%s needs UDP port %d for WireGuard: %s other %s",
+			found, cilium.WireGuardPort, helmvalues.Either("pass", "set"), helmvalues.Name("wireguard-ports")))
 	}
 	return errors.Join(append(errs, pf.checkStandby(ctx, o, found))...)
 }

@@ -17,6 +17,7 @@ import (
 	"sigs.k8s.io/mcs-api/pkg/apis/v1beta1"
 
 	"causeway/internal/cilium"
+	"causeway/internal/helmvalues"
 	"causeway/internal/kinds"
 	"causeway/k8s"
 	"causeway/k8s/install/internal/detect"
@@ -34,7 +35,9 @@ func (pf preflight) checkCiliumMCS(ctx context.Context, o options.Options, a *de
 		return nil
 	}
 	if !o.Standby {
-		return fmt.Errorf("%s has %s. %s", a, cilium.MCSKey, cilium.MCSAdvice)
+		return fmt.Errorf("%s has %s. Both ClusterMesh and Causeway would write ServiceImports: "+
+			`take over with %s and "clustermesh migrate mesh", and then set Cilium's clustermesh.mcsapi.enabled to false`,
+			a, cilium.MCSKey, helmvalues.Setting("standby", true))
 	}
 
 	_, err := pf.api.Core.Get().AbsPath("/apis", v1beta1.GroupVersion.String()).DoRaw(ctx)

@@ -9,6 +9,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"causeway/internal/helmvalues"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/naming"
 )
@@ -35,8 +36,9 @@ func (c *apiClient) checkDriverChange(ctx context.Context, has, wanted string) e
 		if _, foreign, err := c.driverOwner(ctx, wanted); err != nil {
 			return err
 		} else if foreign {
-			return fmt.Errorf("the CSIDriver %s belongs to other software: "+
-				"pass --csi-driver csi.causeway.io to run beside it, or --csi-driver none", wanted)
+			return fmt.Errorf("the CSIDriver %s belongs to other software: %s to run beside it, or %s",
+				wanted, helmvalues.Pass(helmvalues.Setting("csi-driver", "csi.causeway.io")),
+				helmvalues.Setting("csi-driver", "none"))
 		}
 	}
 	if has == "" || has == wanted {

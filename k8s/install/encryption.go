@@ -8,6 +8,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"causeway/identity"
+	"causeway/internal/helmvalues"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/podnetwork"
 	"causeway/k8s/install/options"
@@ -28,13 +29,15 @@ func (pf preflight) checkEncryption(ctx context.Context, o options.Options) erro
 
 func encryptionConflict(s podnetwork.Survey) error {
 	if podnetwork.Setting(s.Daemon("aws-node"), "ENABLE_POD_ENI") == "true" {
-		return fmt.Errorf("--encryption all would bypass security groups for pods (ENABLE_POD_ENI on aws-node), "+
-			"because the VPC would see only WireGuard between nodes: use %s", identity.EncryptInterCluster)
+		return fmt.Errorf("%s would bypass security groups for pods (ENABLE_POD_ENI on aws-node), "+
+			"because the VPC would see only WireGuard between nodes: use %s",
+			helmvalues.Setting("encryption", "all"), identity.EncryptInterCluster)
 	}
 	for _, name := range []string{"antrea-agent", "kube-ovn-cni", "ovnkube-node", "weave-net"} {
 		if s.Daemon(name) != nil {
-			return fmt.Errorf("--encryption all does not work with %s, which forwards pod traffic in Open vSwitch: "+
-				"use %s, and that plugin's own encryption", name, identity.EncryptInterCluster)
+			return fmt.Errorf("%s does not work with %s, which forwards pod traffic in Open vSwitch: use %s, "+
+				"and that plugin's own encryption",
+				helmvalues.Setting("encryption", "all"), name, identity.EncryptInterCluster)
 		}
 	}
 	return nil

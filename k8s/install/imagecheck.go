@@ -13,6 +13,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"causeway/internal/helmvalues"
 	"causeway/internal/installopt"
 	"causeway/internal/version"
 	"causeway/internal/wait"
@@ -69,22 +70,23 @@ func (c *Cluster) CheckUpgradeImage(
 	case ctx.Err() != nil:
 		return ImageCheck{}, ctx.Err()
 	case errors.Is(err, errBrokenImage):
-		return ImageCheck{}, fmt.Errorf("%w; nothing was changed, and --check=false proceeds anyway", err)
+		return ImageCheck{}, fmt.Errorf("%w; nothing was changed, and %s proceeds anyway",
+			err, helmvalues.Setting("check", false))
 	case errors.Is(err, errNoVersion):
-		return ImageCheck{}, fmt.Errorf("%w, so it is not Causeway %s or later: pass another with --image",
-			err, version.Previous)
+		return ImageCheck{}, fmt.Errorf("%w, so it is not Causeway %s or later: pass another with %s",
+			err, version.Previous, helmvalues.Name("image"))
 	case err != nil:
 		return ImageCheck{Warning: err.Error()}, nil
 	}
 
 	if !version.IsSupported(found) {
-		return ImageCheck{}, fmt.Errorf("the image %s is version %s: pass one of %s or later with --image",
-			o.Image, found, version.Previous)
+		return ImageCheck{}, fmt.Errorf("the image %s is version %s: pass one of %s or later with %s",
+			o.Image, found, version.Previous, helmvalues.Name("image"))
 	}
 	release, _, _ := strings.Cut(found, "-") // A development build has its release's options.
 	if lacks := flagsNewerThan(&o, release); len(lacks) > 0 {
-		return ImageCheck{}, fmt.Errorf("the image %s is version %s, which lacks %s: pass a newer one with --image",
-			o.Image, found, strings.Join(lacks, ", "))
+		return ImageCheck{}, fmt.Errorf("the image %s is version %s, which lacks %s: pass a newer one with %s",
+			o.Image, found, strings.Join(lacks, ", "), helmvalues.Name("image"))
 	}
 	return ImageCheck{Version: found}, nil
 }
@@ -93,7 +95,7 @@ func (c *Cluster) CheckUpgradeImage(
 func flagsNewerThan(o *options.Options, target string) (flags []string) {
 	for _, option := range installopt.All {
 		if version.After(option.Since, target) && option.IsSet(o) {
-			flags = append(flags, "--"+option.Flag)
+			flags = append(flags, helmvalues.Name(option.Flag).String())
 		}
 	}
 	return flags
@@ -104,11 +106,11 @@ func flagsNewerThan(o *options.Options, target string) (flags []string) {
 func (c *Cluster) CheckRollbackImage(ctx context.Context, o options.Options) (string, error) {
 	found, err := c.api.imageVersion(ctx, o)
 	if err != nil && !errors.Is(err, errNoVersion) {
-		return "", fmt.Errorf("%w; --check=false proceeds anyway", err)
+		return "", fmt.Errorf("%w; %s proceeds anyway", err, helmvalues.Setting("check", false))
 	}
 
 	if !version.IsPrevious(found) {
-		fix := "pass that version's image with --image"
+		fix := fmt.Sprintf("pass that version's image with %s", helmvalues.Name("image"))
 		if o.Release != "" {
 			fix = "run helm upgrade with that version's chart, values and image"
 		}

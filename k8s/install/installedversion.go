@@ -11,6 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"causeway/internal/helmvalues"
 	"causeway/internal/version"
 	"causeway/k8s/etcdkeeper"
 	"causeway/k8s/install/internal/kube"
@@ -83,7 +84,7 @@ func (c *Cluster) CheckAgentVersions(
 		err = c.api.checkObjectVersions(ctx, agents)
 	}
 	if errors.Is(err, version.ErrUnsupported) {
-		return fmt.Errorf("%w; if that is done, --check=false proceeds anyway", err)
+		return fmt.Errorf("%w; if that is done, %s proceeds anyway", err, helmvalues.Setting("check", false))
 	}
 	return err
 }

@@ -8,6 +8,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"causeway/internal/helmvalues"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/options"
 )
@@ -26,17 +27,16 @@ func (pf preflight) checkMonitoring(ctx context.Context, o options.Options) erro
 		kind, flag string
 		enabled    bool
 	}{
-		{"PodMonitor", "--pod-monitor", o.Metrics.PodMonitor},
-		{"PrometheusRule", "--prometheus-rules", o.Metrics.Rules},
+		{"PodMonitor", "pod-monitor", o.Metrics.PodMonitor},
+		{"PrometheusRule", "prometheus-rules", o.Metrics.Rules},
 	} {
 		if !m.enabled {
 			continue
 		}
 		_, err := pf.api.Resource(kube.OfKind("monitoring.coreos.com/v1", m.kind)).List(ctx, metav1.ListOptions{Limit: 1})
 		if apierrors.IsNotFound(err) {
-			return fmt.Errorf(
-				"%s: the cluster has no %s CRD: install the Prometheus Operator first, or pass %[1]s=false",
-				m.flag, m.kind)
+			return fmt.Errorf("%s: the cluster has no %s CRD: install the Prometheus Operator first, or %s",
+				helmvalues.Name(m.flag), m.kind, helmvalues.Pass(helmvalues.Setting(m.flag, false)))
 		}
 	}
 	return nil

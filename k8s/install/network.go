@@ -11,6 +11,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"causeway/internal/helmvalues"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/podnetwork"
 	"causeway/k8s/install/options"
@@ -48,8 +49,8 @@ func (pf preflight) checkNetwork(ctx context.Context, o options.Options) error {
 var errSecondPlugin = errors.New("cannot be a second CNI plugin")
 
 func anotherNetwork(how string) error {
-	return fmt.Errorf("%s, and Causeway %w: pass --mode %s to keep the existing pod network",
-		how, errSecondPlugin, options.ModeChained)
+	return fmt.Errorf("%s, and Causeway %w: %s to keep the existing pod network",
+		how, errSecondPlugin, helmvalues.Pass(helmvalues.Setting("mode", options.ModeChained)))
 }
 
 // checkUnused rejects a cluster whose pod network comes from anything but an

@@ -9,15 +9,17 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"causeway/internal/helmvalues"
 	"causeway/k8s/install/internal/detect"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/podnetwork"
 	"causeway/k8s/install/options"
 )
 
-// errNoPodCIDRs names both flags, so that the user does not find them one error at a time.
-var errNoPodCIDRs = errors.New("neither the cluster nor any Node has a pod CIDR: " +
-	"set --pod-cidr to an unused CIDR, such as 10.244.0.0/16, and enable --allocate-node-cidrs")
+// errNoPodCIDRs names both options, so that the user does not find them one error at a time.
+var errNoPodCIDRs = helmvalues.Errorf("neither the cluster nor any Node has a pod CIDR: set %s to an unused CIDR, "+
+	"such as 10.244.0.0/16, and enable %s",
+	helmvalues.Name("pod-cidr"), helmvalues.Setting("allocate-node-cidrs", true))
 
 // checkPodCIDRSource rejects a cluster that has no pod CIDRs at all, as after a plain kubeadm init.
 func (pf preflight) checkPodCIDRSource(ctx context.Context, o options.Options) error {
@@ -53,13 +55,14 @@ func (pf preflight) checkNodeCIDRs(ctx context.Context, o options.Options) error
 	case err != nil:
 		return fmt.Errorf("the API server %s: list Nodes: %w", pf.api.Host, err)
 	case !o.NodeCIDRs.Allocate && lackPodCIDRs(nodes):
-		return errors.New("no Node has a pod CIDR, so no agent could start: " +
-			"if Kubernetes allocates none in this cluster, enable --allocate-node-cidrs")
+		return fmt.Errorf("no Node has a pod CIDR, so no agent could start: "+
+			"if Kubernetes allocates none in this cluster, enable %s",
+			helmvalues.Setting("allocate-node-cidrs", true))
 	case !o.NodeCIDRs.Allocate:
 		return nil
 	}
 	if err := o.NodePools().CheckRoom(detect.AllocationNodes(nodes)); err != nil {
-		return fmt.Errorf("%w: use a larger --pod-cidr, or a longer mask for each node", err)
+		return fmt.Errorf("%w: use a larger %s, or a longer mask for each node", err, helmvalues.Name("pod-cidr"))
 	}
 	return nil
 }

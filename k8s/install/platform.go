@@ -11,6 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/version"
 
+	"causeway/internal/helmvalues"
 	"causeway/k8s"
 	"causeway/k8s/install/internal/podnetwork"
 	"causeway/k8s/install/options"
@@ -94,7 +95,8 @@ func checkPlatform(s podnetwork.Survey, o options.Options, skipVirtual bool) (wa
 				fmt.Errorf("%s, and no other node can: add Linux nodes that allow privileged DaemonSets", fact))
 		case reason != k8s.Windows && !skipVirtual:
 			errs = append(errs, fmt.Errorf("%s, so pods there could neither reach other clusters nor serve them: "+
-				"move those pods, or pass --skip-virtual-nodes to accept this", fact))
+				"move those pods, or %s to accept this",
+				fact, helmvalues.Pass(helmvalues.Setting("skip-virtual-nodes", true))))
 		default:
 			warnings = append(warnings, fact+": pods there can neither reach other clusters nor serve them")
 		}

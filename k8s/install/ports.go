@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"causeway/internal/helmvalues"
 	"causeway/internal/ports"
 	"causeway/k8s/install/internal/detect"
 	"causeway/k8s/install/internal/podnetwork"
@@ -28,12 +29,12 @@ func (pf preflight) checkPorts(ctx context.Context, o options.Options) error {
 		i := slices.IndexFunc(own, func(l options.Listener) bool { return l.UDP && l.Port == u.Port })
 		switch {
 		case u.Port == vxlan:
-			return fmt.Errorf("UDP port %d is used by %s, so Causeway cannot use it for VXLAN: "+
-				"choose another, such as --vxlan-port %d",
-				vxlan, u.User, detect.FreePort(&o, used, ports.OtherVXLAN))
+			return fmt.Errorf("UDP port %d is used by %s, so Causeway cannot use it for VXLAN: choose another, "+
+				"such as %s",
+				vxlan, u.User, helmvalues.Setting("vxlan-port", detect.FreePort(&o, used, ports.OtherVXLAN)))
 		case i >= 0:
 			return fmt.Errorf("UDP port %d is used by %s, and Causeway's agents need it too: choose another with %s",
-				u.Port, u.User, own[i].Flag)
+				u.Port, u.User, helmvalues.Name(own[i].Flag))
 		}
 	}
 	return nil

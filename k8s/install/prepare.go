@@ -2,13 +2,14 @@ package install
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"net/url"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
-	"causeway/internal/helmvalues"
 	"causeway/k8s/install/internal/chart"
 	"causeway/k8s/install/internal/crds"
 	"causeway/k8s/install/internal/kube"
@@ -32,7 +33,8 @@ type Preparation struct {
 // Prepare does for a Helm release what Install does besides applying objects.
 // It checks the values, repairs the installation, and creates what a chart cannot
 // render: the detected settings, the CA, which is random, and the CRDs that other
-// software may own. It is idempotent, and may run concurrently.
+// software may own. It is idempotent, and may run concurrently. Its messages name
+// Helm values if the caller has called helmvalues.WordForChart.
 func (c *Cluster) Prepare(ctx context.Context, p Preparation, report func(progress.Step)) error {
 	if p.Authority {
 		if err := c.api.checkAuthority(ctx, p.Namespace); kube.FromServer(err) {
@@ -44,14 +46,12 @@ func (c *Cluster) Prepare(ctx context.Context, p Preparation, report func(progre
 	if p.Values == "" {
 		return c.createUnrendered(ctx, p, report)
 	}
-	err := c.prepareRelease(ctx, p, func(s progress.Step) {
-		s.Object, s.Text = helmvalues.Reword(s.Object), helmvalues.Reword(s.Text)
-		report(s)
-	})
-	if err != nil {
-		return helmError{err}
+
+	err := c.prepareRelease(ctx, p, report)
+	if _, unreachable := errors.AsType[*url.Error](err); unreachable {
+		return fmt.Errorf("%w; without kube-proxy, set apiServer.host to the API server's address", err)
 	}
-	return nil
+	return err
 }
 
 func (c *Cluster) prepareRelease(ctx context.Context, p Preparation, report func(progress.Step)) error {

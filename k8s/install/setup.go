@@ -4,12 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/url"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"causeway/internal/helmvalues"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/naming"
 	"causeway/k8s/install/options"
@@ -74,19 +72,6 @@ func (c *Cluster) checkRelease(ctx context.Context, p Preparation, report func(p
 	}
 	d.adopt(given, *o, true)
 	return &setup{has, *o, d}, nil
-}
-
-// helmError words an error for a Helm user, with values in place of flags.
-type helmError struct{ error }
-
-func (e helmError) Unwrap() error { return e.error }
-
-func (e helmError) Error() string {
-	text := helmvalues.Reword(e.error.Error())
-	if request := new(url.Error); errors.As(e.error, &request) {
-		text += "; without kube-proxy, set apiServer.host to the API server's address"
-	}
-	return text
 }
 
 // deleteFinishedJobs deletes the setup Jobs of earlier values. Helm leaves those

@@ -16,6 +16,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"causeway/internal/dev/testenv"
+	"causeway/internal/helmvalues"
 	"causeway/k8s/etcdkeeper"
 	"causeway/k8s/etcdkeeper/plan"
 	"causeway/k8s/install/internal/chart"
@@ -76,6 +77,9 @@ func (r *releaseTest) apply(o options.Options, values string, hooks bool) string
 // setup runs the setup Job, which retries until its permissions are in effect.
 func (r *releaseTest) setup(o options.Options, values string) (steps stepLog, err error) {
 	r.Helper()
+	restore := helmvalues.WordForChart()
+	defer restore()
+
 	p := Preparation{
 		Namespace: o.Namespace, ClusterName: o.ClusterName, Authority: true, Release: "causeway",
 		Values: r.apply(o, values, true),

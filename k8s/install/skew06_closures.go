@@ -10,6 +10,7 @@ import (
 
 	appsv1 "k8s.io/api/apps/v1"
 
+	"causeway/internal/helmvalues"
 	"causeway/internal/kinds"
 	"causeway/internal/version"
 	"causeway/k8s/install/internal/kube"
@@ -52,8 +53,8 @@ func (c *Cluster) CheckProbes(ctx context.Context, o options.Options) error {
 	if err != nil || len(lines) == 0 {
 		return err
 	}
-	return fmt.Errorf("after the upgrade, probes would fail (--check=false proceeds anyway):\n  %s",
-		strings.Join(lines, "\n  "))
+	return fmt.Errorf("after the upgrade, probes would fail (%s proceeds anyway):\n  %s",
+		helmvalues.Setting("check", false), strings.Join(lines, "\n  "))
 }
 
 // Closures describes what an upgrade from the previous version will close, each with the step

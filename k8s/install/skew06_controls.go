@@ -13,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/utils/ptr"
 
+	"causeway/internal/helmvalues"
 	"causeway/internal/kinds"
 	"causeway/k8s/install/options"
 	"causeway/k8s/rollback"
@@ -27,7 +28,7 @@ import (
 
 var ignoredControls = rollback.Loss{
 	Feature: "access controls without the gateway", Fatal: true, Effect: "nothing would enforce them",
-	Fix: "run clustermesh upgrade --gateway, or delete them",
+	Fix: fmt.Sprintf("run clustermesh upgrade %s, or delete them", helmvalues.Setting("gateway", true)),
 }
 
 // controlsIgnoredBy06 returns the ports that only this version restricts.

@@ -2,13 +2,13 @@ package install
 
 import (
 	"context"
-	"errors"
 	"fmt"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"causeway/internal/cilium"
+	"causeway/internal/helmvalues"
 	"causeway/k8s/install/internal/detect"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/options"
@@ -19,7 +19,8 @@ import (
 func (pf preflight) checkStandby(ctx context.Context, o options.Options, a *detect.CiliumAgents) error {
 	switch {
 	case a == nil && o.Standby:
-		return errors.New("--standby needs --mode chained, in a cluster that runs Cilium")
+		return fmt.Errorf("%s needs %s, in a cluster that runs Cilium",
+			helmvalues.Setting("standby", true), helmvalues.Setting("mode", "chained"))
 	case a == nil:
 		return nil
 	}
@@ -31,13 +32,14 @@ func (pf preflight) checkStandby(ctx context.Context, o options.Options, a *dete
 	case err != nil || o.Standby == (evidence != ""):
 		return err
 	case !o.Standby:
-		return fmt.Errorf("%s has ClusterMesh enabled (%s), and %s", a, evidence, cilium.MeshAdvice)
+		return fmt.Errorf("%s has ClusterMesh enabled (%s), and %s", a, evidence, cilium.MeshAdvice())
 	}
 	state, err := pf.api.meshHandover(ctx, o.Namespace)
 	if (err != nil && !kube.Unreadable(err)) || (err == nil && state.Finished) {
 		return err
 	}
-	return fmt.Errorf("%s has no ClusterMesh that could carry the traffic in standby: pass --standby=false", a)
+	return fmt.Errorf("%s has no ClusterMesh that could carry the traffic in standby: %s",
+		a, helmvalues.Pass(helmvalues.Setting("standby", false)))
 }
 
 // MeshHandover is the stored state of "clustermesh migrate mesh".

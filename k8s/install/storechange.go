@@ -11,6 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/equality"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"causeway/internal/helmvalues"
 	"causeway/internal/wait"
 	"causeway/k8s/etcdkeeper/plan"
 	"causeway/k8s/install/internal/chart"
@@ -92,10 +93,11 @@ func checkQuorum(has, o options.Options, voters map[string]*corev1.Pod) error {
 	case len(unavailable) > 0:
 		return fmt.Errorf("etcd would lose quorum while its members are replaced, "+
 			"because it is running without %s: restore that member, or wait until the controller has replaced it; "+
-			"--check=false proceeds anyway", strings.Join(unavailable, " and "))
+			"%s proceeds anyway", strings.Join(unavailable, " and "), helmvalues.Setting("check", false))
 	case left == 2:
-		return fmt.Errorf("etcd would lose quorum while its members are replaced, because only 2 of %d have joined: "+
-			"wait for the others, as clustermesh status shows; --check=false proceeds anyway", has.Etcd.Members)
+		return fmt.Errorf("etcd would lose quorum while its members are replaced, "+
+			"because only 2 of %d have joined: wait for the others, as clustermesh status shows; "+
+			"%s proceeds anyway", has.Etcd.Members, helmvalues.Setting("check", false))
 	}
 	return nil
 }

@@ -12,6 +12,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"causeway/internal/helmvalues"
 	"causeway/internal/installopt"
 	"causeway/k8s"
 	"causeway/k8s/etcdkeeper"
@@ -123,8 +124,10 @@ func (c *Cluster) fitStore(ctx context.Context, has, o *options.Options) (detect
 }
 
 func tooFewNodes(fit, all, members int) error {
-	return fmt.Errorf("%d of the cluster's %d nodes can run etcd members, but %d members need one each: "+
-		"pass --etcd-members 1, or see --etcd-tolerations and --etcd-node-selector", fit, all, members)
+	return fmt.Errorf("%d of the cluster's %d nodes can run etcd members, but %d members need one each: %s, "+
+		"or see %s and %s",
+		fit, all, members, helmvalues.Pass(helmvalues.Setting("etcd-members", 1)),
+		helmvalues.Name("etcd-tolerations"), helmvalues.Name("etcd-node-selector"))
 }
 
 // storeCandidates returns the nodes that etcd's node selector admits, without the
@@ -174,7 +177,8 @@ func canRunMember(n *corev1.Node) bool {
 func checkStoreNodes(nodes []corev1.Node, o options.Options) error {
 	for _, name := range o.Etcd.Nodes {
 		if !slices.ContainsFunc(nodes, func(n corev1.Node) bool { return n.Labels[corev1.LabelHostname] == name }) {
-			return fmt.Errorf("--etcd-nodes: no node has the label %s=%s", corev1.LabelHostname, name)
+			return fmt.Errorf("%s: no node has the label %s=%s",
+				helmvalues.Name("etcd-nodes"), corev1.LabelHostname, name)
 		}
 	}
 	return nil

@@ -15,6 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/types"
 
+	"causeway/internal/helmvalues"
 	"causeway/k8s/etcdkeeper"
 	"causeway/k8s/install/internal/chart"
 	"causeway/k8s/install/internal/jsontree"
@@ -34,11 +35,11 @@ func (c *apiClient) checkStoreData(ctx context.Context, o options.Options) error
 	}
 	switch s := store.Existing(); {
 	case s.OnNodes && o.Etcd.StorageClass != "":
-		return errors.New("--etcd-storage-class: etcd's data is on the nodes' disks, and cannot move to volumes: " +
-			"leave the class out")
+		return fmt.Errorf("%s: etcd's data is on the nodes' disks, and cannot move to volumes: leave the class out",
+			helmvalues.Name("etcd-storage-class"))
 	case !s.OnNodes && len(o.Etcd.Nodes) > 0:
-		return errors.New("--etcd-nodes: etcd's data is in volumes, and cannot move to the nodes' disks: " +
-			"leave the nodes out, and see --etcd-node-selector")
+		return fmt.Errorf("%s: etcd's data is in volumes, and cannot move to the nodes' disks: "+
+			"leave the nodes out, and see %s", helmvalues.Name("etcd-nodes"), helmvalues.Name("etcd-node-selector"))
 	}
 	small := smallClaims(store, o.Etcd.StorageSize)
 	if len(small) == 0 {
@@ -56,9 +57,10 @@ func (c *apiClient) checkStoreData(ctx context.Context, o options.Options) error
 		if !slices.ContainsFunc(classes.Items, func(class unstructured.Unstructured) bool {
 			return class.GetName() == name && class.Object["allowVolumeExpansion"] == true
 		}) {
-			return fmt.Errorf("--etcd-storage-size %s: the claim %s cannot grow from %s, "+
-				"because its StorageClass %q does not have allowVolumeExpansion: set that if its driver supports it",
-				o.Etcd.StorageSize, claim.Name, claim.Spec.Resources.Requests.Storage(), name)
+			return fmt.Errorf("%s: the claim %s cannot grow from %s, because its StorageClass %q does not have "+
+				"allowVolumeExpansion: set that if its driver supports it",
+				helmvalues.Setting("etcd-storage-size", o.Etcd.StorageSize), claim.Name,
+				claim.Spec.Resources.Requests.Storage(), name)
 		}
 	}
 	return nil

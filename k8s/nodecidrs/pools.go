@@ -12,12 +12,12 @@ package nodecidrs
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"net/netip"
 	"slices"
 
 	"causeway/identity"
+	"causeway/internal/helmvalues"
 	"causeway/internal/iprange"
 )
 
@@ -42,19 +42,21 @@ func (p Pools) maskSize(pool netip.Prefix) int {
 // Check rejects pools that could give no node a usable CIDR.
 func (p Pools) Check() error {
 	if len(p.CIDRs) == 0 {
-		return errors.New("--allocate-node-cidrs requires --pod-cidr, with an unused CIDR such as 10.244.0.0/16")
+		return fmt.Errorf("%s requires %s, with an unused CIDR such as 10.244.0.0/16",
+			helmvalues.Setting("allocate-node-cidrs", true), helmvalues.Name("pod-cidr"))
 	}
 	for _, pool := range p.CIDRs {
-		flag := "--node-cidr-mask-size-ipv6"
+		flag := "node-cidr-mask-size-ipv6"
 		longest := pool.Addr().BitLen() - 3 // Agents need 8 addresses.
 		if pool.Addr().Is4() {
-			flag = "--node-cidr-mask-size-ipv4"
+			flag = "node-cidr-mask-size-ipv4"
 		}
 		if pool != pool.Masked() {
 			return fmt.Errorf("the pod CIDR %s has host bits: write %s", pool, pool.Masked())
 		}
 		if size := p.maskSize(pool); size < pool.Bits() || size > longest {
-			return fmt.Errorf("%s %d: must be from %d to %d for the pod CIDR %s", flag, size, pool.Bits(), longest, pool)
+			return fmt.Errorf("%s: must be from %d to %d for the pod CIDR %s",
+				helmvalues.Setting(flag, size), pool.Bits(), longest, pool)
 		}
 	}
 	return nil

@@ -2,12 +2,12 @@ package options
 
 import (
 	"encoding/json"
-	"errors"
 	"fmt"
 	"net"
 
 	corev1 "k8s.io/api/core/v1"
 
+	"causeway/internal/helmvalues"
 	"causeway/k8s/nodecidrs"
 )
 
@@ -139,9 +139,12 @@ func validateNodeCIDRs(o *Options) error {
 	case o.NodeCIDRs == NodeCIDRs{}:
 		return nil
 	case !o.NodeCIDRs.Allocate:
-		return errors.New("--node-cidr-mask-size-ipv4 and --node-cidr-mask-size-ipv6 require --allocate-node-cidrs")
+		return fmt.Errorf("%s and %s require %s",
+			helmvalues.Name("node-cidr-mask-size-ipv4"), helmvalues.Name("node-cidr-mask-size-ipv6"),
+			helmvalues.Setting("allocate-node-cidrs", true))
 	case o.Mode != ModeCNI:
-		return fmt.Errorf("--allocate-node-cidrs requires --mode %s: otherwise another plugin assigns the pods' IPs", ModeCNI)
+		return fmt.Errorf("%s requires %s: otherwise another plugin assigns the pods' IPs",
+			helmvalues.Setting("allocate-node-cidrs", true), helmvalues.Setting("mode", ModeCNI))
 	}
 	return o.NodePools().Check()
 }

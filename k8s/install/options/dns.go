@@ -1,10 +1,11 @@
 package options
 
 import (
-	"errors"
 	"fmt"
 	"net/netip"
 	"slices"
+
+	"causeway/internal/helmvalues"
 )
 
 // ClustersetDNS configures a DNS server for clusterset.local, to which cluster DNS forwards the
@@ -25,11 +26,13 @@ func (o *Options) checkDNS() error {
 		return nil
 	}
 	if !o.ClustersetDNS.Enabled {
-		return errors.New("--clusterset-dns-ip requires --clusterset-dns")
+		return fmt.Errorf("%s requires %s",
+			helmvalues.Name("clusterset-dns-ip"), helmvalues.Setting("clusterset-dns", true))
 	}
 	ip, err := netip.ParseAddr(text)
 	if err != nil || !slices.ContainsFunc(o.ServiceCIDRs, func(p netip.Prefix) bool { return p.Contains(ip) }) {
-		return fmt.Errorf("--clusterset-dns-ip %q: must be an address in the Service CIDRs %v", text, o.ServiceCIDRs)
+		return fmt.Errorf("%s %q: must be an address in the Service CIDRs %v",
+			helmvalues.Name("clusterset-dns-ip"), text, o.ServiceCIDRs)
 	}
 	return nil
 }

@@ -2,10 +2,10 @@ package options
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"strings"
 
+	"causeway/internal/helmvalues"
 	"causeway/internal/ports"
 	"causeway/k8s/settings"
 	"causeway/observe/flow"
@@ -127,17 +127,21 @@ type Tracing struct {
 func (o *Options) checkFlows() error {
 	switch e := o.Flows.Export; {
 	case e.File.Path == "" && e.File != settings.FlowFile{}:
-		return errors.New("the --flow-file-* flags require --flow-file")
+		return fmt.Errorf("the %s require %s",
+			helmvalues.Either("--flow-file-* flags", "flows.export.file.* values"), helmvalues.Name("flow-file"))
 	case e.OTLP.Endpoint == "" && e.OTLP != FlowOTLP{}:
-		return errors.New("the --flow-otlp-* flags require --flow-otlp")
+		return fmt.Errorf("the %s require %s",
+			helmvalues.Either("--flow-otlp-* flags", "flows.export.otlp.* values"), helmvalues.Name("flow-otlp"))
 	case e.OTLP.Insecure && e.OTLP.CASecret+e.OTLP.CertSecret != "":
-		return errors.New("--flow-otlp-insecure disables TLS, " +
-			"so it cannot be combined with --flow-otlp-ca-secret or --flow-otlp-cert-secret")
+		return fmt.Errorf("%s disables TLS, so it cannot be combined with %s or %s",
+			helmvalues.Setting("flow-otlp-insecure", true), helmvalues.Name("flow-otlp-ca-secret"),
+			helmvalues.Name("flow-otlp-cert-secret"))
 	case o.Tracing.CASecret != "" && !strings.HasPrefix(o.Tracing.Endpoint, "https://"):
-		return errors.New("--trace-otlp-ca-secret requires an https URL in --trace-otlp")
+		return fmt.Errorf("%s requires an https URL in %s",
+			helmvalues.Name("trace-otlp-ca-secret"), helmvalues.Name("trace-otlp"))
 	}
 	if _, err := (flow.Query{Include: o.Flows.Export.Include, Exclude: o.Flows.Export.Exclude}).Compile(); err != nil {
-		return fmt.Errorf("--flow-include or --flow-exclude: %w", err)
+		return fmt.Errorf("%s or %s: %w", helmvalues.Name("flow-include"), helmvalues.Name("flow-exclude"), err)
 	}
 	return nil
 }

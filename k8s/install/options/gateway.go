@@ -1,10 +1,10 @@
 package options
 
 import (
-	"errors"
 	"fmt"
 	"slices"
 
+	"causeway/internal/helmvalues"
 	"causeway/k8s/controller/pool"
 	"causeway/lb/gateway"
 )
@@ -12,6 +12,7 @@ import (
 // Gateway configures Gateway API and Ingress.
 type Gateway struct {
 	// --gateway: serve Gateway API and Ingress; --gateway=false removes the gateway
+	// +doc: Serve Gateway API and Ingress; gateway.enabled=false removes the gateway
 	// +default: false
 	// +resets: gateway
 	Enabled bool `json:"enabled,omitempty"`
@@ -43,22 +44,26 @@ func (o *Options) checkGateway() error {
 	g := o.Gateway
 	switch {
 	case !slices.Contains([]gateway.AddressMode{"", gateway.LoadBalancer, gateway.Nodes}, g.Addresses):
-		return fmt.Errorf("--gateway-addresses %q: want %s or %s", g.Addresses, gateway.LoadBalancer, gateway.Nodes)
+		return fmt.Errorf("%s %q: want %s or %s",
+			helmvalues.Name("gateway-addresses"), g.Addresses, gateway.LoadBalancer, gateway.Nodes)
 	case !slices.Contains([]string{"", IngressShared, IngressDedicated}, g.IngressMode):
-		return fmt.Errorf("--ingress-mode %q: want %s or %s", g.IngressMode, IngressShared, IngressDedicated)
+		return fmt.Errorf("%s %q: want %s or %s",
+			helmvalues.Name("ingress-mode"), g.IngressMode, IngressShared, IngressDedicated)
 	case !g.Enabled && g != Gateway{}:
-		return errors.New("--gateway-addresses and --ingress-mode require --gateway")
+		return fmt.Errorf("%s and %s require %s",
+			helmvalues.Name("gateway-addresses"), helmvalues.Name("ingress-mode"),
+			helmvalues.Setting("gateway", true))
 	}
 	if _, err := pool.Parse(o.AddressPool); err != nil {
-		return fmt.Errorf("--address-pool: %w", err)
+		return fmt.Errorf("%s: %w", helmvalues.Name("address-pool"), err)
 	}
 	for _, prefix := range slices.Concat(o.PodCIDRs, o.ServiceCIDRs) {
 		cidr := prefix.String()
 		// Parse rejects overlapping entries.
 		_, alone := pool.Parse([]string{cidr})
 		if _, err := pool.Parse(append(slices.Clone(o.AddressPool), cidr)); err != nil && alone == nil {
-			return fmt.Errorf("--address-pool overlaps the cluster's CIDR %s: use free addresses of the nodes' network",
-				cidr)
+			return fmt.Errorf("%s overlaps the cluster's CIDR %s: use free addresses of the nodes' network",
+				helmvalues.Name("address-pool"), cidr)
 		}
 	}
 	return nil

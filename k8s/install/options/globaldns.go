@@ -2,7 +2,6 @@ package options
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -11,6 +10,7 @@ import (
 	apivalidation "k8s.io/apimachinery/pkg/api/validation"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 
+	"causeway/internal/helmvalues"
 	"causeway/internal/installopt"
 	"causeway/internal/ports"
 	"causeway/internal/validate"
@@ -110,17 +110,22 @@ func (g GlobalDNS) port() int {
 func (g GlobalDNS) check() error {
 	switch ttl, err := time.ParseDuration(cmp.Or(g.TTL, "0s")); {
 	case len(g.Zones) == 0 && jsontree.Text(g) != "{}":
-		return errors.New("the other --global-dns-* flags require --global-dns-zone")
+		return fmt.Errorf("the other %s require %s",
+			helmvalues.Either("--global-dns-* flags", "globalDNS.* values"), helmvalues.Name("global-dns-zone"))
 	case !slices.Contains([]string{"", GlobalDNSLoadBalancer, GlobalDNSNodes}, g.Mode):
-		return fmt.Errorf("--global-dns-mode %q: want %s or %s", g.Mode, GlobalDNSLoadBalancer, GlobalDNSNodes)
+		return fmt.Errorf("%s %q: want %s or %s",
+			helmvalues.Name("global-dns-mode"), g.Mode, GlobalDNSLoadBalancer, GlobalDNSNodes)
 	case g.Mode == GlobalDNSNodes && (g.Port != 0 || len(g.Annotations) > 0):
-		return errors.New("--global-dns-port and --global-dns-annotation have no effect with --global-dns-mode nodes")
+		return fmt.Errorf("%s and %s have no effect with %s",
+			helmvalues.Name("global-dns-port"), helmvalues.Name("global-dns-annotation"),
+			helmvalues.Setting("global-dns-mode", "nodes"))
 	case err != nil || ttl < 0 || ttl > time.Hour || ttl%time.Second != 0:
-		return fmt.Errorf("--global-dns-ttl %q: want whole seconds from 0s to 1h", g.TTL)
+		return fmt.Errorf("%s %q: want whole seconds from 0s to 1h", helmvalues.Name("global-dns-ttl"), g.TTL)
 	case g.RateLimit < -1 || g.RateLimit > maxDNSRate:
-		return fmt.Errorf("--global-dns-rate-limit %d: want 1 to %d, or -1 for no limit", g.RateLimit, maxDNSRate)
+		return fmt.Errorf("%s: want 1 to %d, or -1 for no limit",
+			helmvalues.Setting("global-dns-rate-limit", g.RateLimit), maxDNSRate)
 	}
-	path := field.NewPath("--global-dns-annotation")
+	path := field.NewPath(helmvalues.Name("global-dns-annotation").String())
 	if problems := apivalidation.ValidateAnnotations(g.Annotations, path); len(problems) > 0 {
 		return problems[0]
 	}
@@ -130,15 +135,15 @@ func (g GlobalDNS) check() error {
 func (g GlobalDNS) checkNames() error {
 	for i, zone := range g.Zones {
 		if err := globaldns.CheckDomain(zone); err != nil {
-			return fmt.Errorf("--global-dns-zone: %w", err)
+			return fmt.Errorf("%s: %w", helmvalues.Name("global-dns-zone"), err)
 		}
 		if i >= maxDNSZones || len(zone) > maxDNSZoneLength || slices.Contains(g.Zones[:i], zone) {
-			return fmt.Errorf("--global-dns-zone %s: want up to %d different zones of up to %d characters",
-				zone, maxDNSZones, maxDNSZoneLength)
+			return fmt.Errorf("%s: want up to %d different zones of up to %d characters",
+				helmvalues.Setting("global-dns-zone", zone), maxDNSZones, maxDNSZoneLength)
 		}
 	}
 	for _, peer := range g.NameServerPeers {
-		if err := validate.Name("--global-dns-peers: cluster", peer); err != nil {
+		if err := validate.Name(fmt.Sprintf("%s: cluster", helmvalues.Name("global-dns-peers")), peer); err != nil {
 			return err
 		}
 	}
@@ -146,11 +151,11 @@ func (g GlobalDNS) checkNames() error {
 		return nil
 	}
 	if zone, inside := globaldns.ZoneOf(g.ACMEDomain, g.Zones); inside {
-		return fmt.Errorf("--global-dns-acme-domain %s is in the zone %s, which cannot hold TXT records: "+
-			"want a domain at your DNS provider", g.ACMEDomain, zone)
+		return fmt.Errorf("%s is in the zone %s, which cannot hold TXT records: want a domain at your DNS provider",
+			helmvalues.Setting("global-dns-acme-domain", g.ACMEDomain), zone)
 	}
 	if err := globaldns.CheckDomain(g.ACMEDomain); err != nil {
-		return fmt.Errorf("--global-dns-acme-domain: %w", err)
+		return fmt.Errorf("%s: %w", helmvalues.Name("global-dns-acme-domain"), err)
 	}
 	return nil
 }
@@ -158,11 +163,12 @@ func (g GlobalDNS) checkNames() error {
 func (g GlobalDNS) checkAddresses() error {
 	for i, text := range g.Addresses {
 		if a, err := netip.ParseAddr(text); err != nil || validate.Address(a) != nil || i >= globaldns.MaxAddresses {
-			return fmt.Errorf("--global-dns-address %q: want up to %d unicast IPs", text, globaldns.MaxAddresses)
+			return fmt.Errorf("%s %q: want up to %d unicast IPs",
+				helmvalues.Name("global-dns-address"), text, globaldns.MaxAddresses)
 		}
 	}
 	if _, err := globaldns.ParseResolvers(g.Resolvers); err != nil {
-		return fmt.Errorf("--global-dns-resolver: %w", err)
+		return fmt.Errorf("%s: %w", helmvalues.Name("global-dns-resolver"), err)
 	}
 	return nil
 }

@@ -10,6 +10,7 @@ import (
 
 	"causeway/identity/spiffe/svid"
 	"causeway/identity/spiffe/upstream"
+	"causeway/internal/helmvalues"
 	"causeway/k8s/install/internal/naming"
 	"causeway/policy/inspection"
 )
@@ -18,6 +19,8 @@ import (
 type TLSInspection struct {
 	// --tls-inspection: let network policies use Secrets and inspect TLS; --tls-inspection=false stops that
 	//   and deletes the root CA
+	// +doc: Let network policies use Secrets and inspect TLS; tlsInspection.enabled=false stops that and
+	//   deletes the root CA
 	// +default: false
 	// +stored: tlsInspection
 	// +resets: inspectionCA
@@ -28,6 +31,7 @@ type TLSInspection struct {
 type InspectionCA struct {
 	// --inspection-ca-issuer: `URL` of the CA that signs a short-lived CA for TLS inspection, as for
 	//   --workload-ca-issuer
+	// +doc: URL of the CA that signs a short-lived CA for TLS inspection, as for workloadIdentity.caIssuer
 	Issuer string `json:"issuer,omitempty"`
 
 	// --inspection-ca-secret: `NAME` of a Secret in Causeway's namespace with the CA for TLS inspection
@@ -42,25 +46,32 @@ func (o *Options) checkIssuers() error {
 	in := o.InspectionCA
 	switch {
 	case w.CAIssuer != "" && !w.Enabled:
-		return errors.New("--workload-ca-issuer requires --workload-identity")
+		return fmt.Errorf("%s requires %s",
+			helmvalues.Name("workload-ca-issuer"), helmvalues.Setting("workload-identity", true))
 	case w.CAIssuer != "" && w.CASecret != "":
-		return errors.New(`--workload-ca-issuer and --workload-ca-secret exclude each other: set one to ""`)
+		return fmt.Errorf(`%s and %s exclude each other: set one to ""`,
+			helmvalues.Name("workload-ca-issuer"), helmvalues.Name("workload-ca-secret"))
 	case in != InspectionCA{} && !o.TLSInspection.Enabled:
-		return errors.New("--inspection-ca-issuer and --inspection-ca-secret require --tls-inspection")
+		return fmt.Errorf("%s and %s require %s",
+			helmvalues.Name("inspection-ca-issuer"), helmvalues.Name("inspection-ca-secret"),
+			helmvalues.Setting("tls-inspection", true))
 	case in.Issuer != "" && in.Secret != "":
-		return errors.New(`--inspection-ca-issuer and --inspection-ca-secret exclude each other: set one to ""`)
+		return fmt.Errorf(`%s and %s exclude each other: set one to ""`,
+			helmvalues.Name("inspection-ca-issuer"), helmvalues.Name("inspection-ca-secret"))
 	case slices.Contains([]string{naming.Authority, naming.WorkloadCA, inspection.RootName}, in.Secret):
-		return fmt.Errorf("--inspection-ca-secret %s: Causeway uses that Secret itself; choose another name", in.Secret)
+		return fmt.Errorf("%s: Causeway uses that Secret itself; choose another name",
+			helmvalues.Setting("inspection-ca-secret", in.Secret))
 	}
 	if problems := validation.IsDNS1123Subdomain(in.Secret); in.Secret != "" && len(problems) > 0 {
-		return fmt.Errorf("--inspection-ca-secret %q: %s", in.Secret, strings.Join(problems, "; "))
+		return fmt.Errorf("%s %q: %s",
+			helmvalues.Name("inspection-ca-secret"), in.Secret, strings.Join(problems, "; "))
 	}
 	ttl, _ := svid.ParseTTL(w.TTL) // WorkloadIdentity.check reports its error.
 	return errors.Join(
-		checkIssuer("--workload-ca-issuer", w.CAIssuer, func(s *upstream.Spec) (upstream.Profile, error) {
+		checkIssuer("workload-ca-issuer", w.CAIssuer, func(s *upstream.Spec) (upstream.Profile, error) {
 			return s.WorkloadProfile("", ttl)
 		}),
-		checkIssuer("--inspection-ca-issuer", in.Issuer, func(s *upstream.Spec) (upstream.Profile, error) {
+		checkIssuer("inspection-ca-issuer", in.Issuer, func(s *upstream.Spec) (upstream.Profile, error) {
 			return s.InspectionProfile("")
 		}))
 }
@@ -75,7 +86,7 @@ func checkIssuer(flag, text string, profile func(*upstream.Spec) (upstream.Profi
 		err = errors.Join(err, spec.CheckInstalled())
 	}
 	if err != nil {
-		return fmt.Errorf("%s: %w", flag, err)
+		return fmt.Errorf("%s: %w", helmvalues.Name(flag), err)
 	}
 	return nil
 }

@@ -2,13 +2,13 @@ package options
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"net/netip"
 	"reflect"
 	"slices"
 	"strings"
 
+	"causeway/internal/helmvalues"
 	"causeway/internal/installopt"
 	"causeway/internal/ports"
 )
@@ -140,6 +140,7 @@ func (p Ports) WithDefaults() Ports {
 
 // A Listener is a port that an installation uses on nodes.
 type Listener struct {
+	// Flag names its option, without dashes.
 	Flag string
 	Port int
 	UDP  bool
@@ -152,31 +153,31 @@ func (o *Options) Listeners() []Listener {
 		metrics = *o.Metrics.Port
 	}
 	all := []Listener{
-		{"--vxlan-port", int(cmp.Or(o.VXLANPort, ports.VXLAN)), true}, {"--metrics-port", int(metrics), false},
-		{"--hubble-port", o.Hubble.port(), false}, {"--hubble-loopback-port", o.Hubble.LoopbackPort, false},
-		{"--ui-agent-port", o.UI.agentPort(), false}, {"--oidc-port", o.WorkloadIdentity.JWT.port(), false},
-		{"--bundle-endpoint-port", int(o.WorkloadIdentity.BundleEndpointPort), false},
-		{"--global-dns-port", o.GlobalDNS.port(), true},
+		{"vxlan-port", int(cmp.Or(o.VXLANPort, ports.VXLAN)), true}, {"metrics-port", int(metrics), false},
+		{"hubble-port", o.Hubble.port(), false}, {"hubble-loopback-port", o.Hubble.LoopbackPort, false},
+		{"ui-agent-port", o.UI.agentPort(), false}, {"oidc-port", o.WorkloadIdentity.JWT.port(), false},
+		{"bundle-endpoint-port", int(o.WorkloadIdentity.BundleEndpointPort), false},
+		{"global-dns-port", o.GlobalDNS.port(), true},
 	}
 	for _, port := range chosen.WireGuard {
-		all = append(all, Listener{"--wireguard-ports", int(port), true})
+		all = append(all, Listener{"wireguard-ports", int(port), true})
 	}
 	for _, p := range chosen.Options() {
-		all = append(all, Listener{"--" + p.Flag, int(*p.Port), p.udp})
+		all = append(all, Listener{p.Flag, int(*p.Port), p.udp})
 	}
 	return slices.DeleteFunc(all, func(l Listener) bool { return l.Port == 0 })
 }
 
 func (o *Options) checkListeners() error {
 	if w := o.Ports.WireGuard; len(w) > 0 && (len(w) != 2 || w[0] == w[1] || slices.Contains(w, 0)) {
-		return errors.New("--wireguard-ports: want two different ports, such as 51881,51882")
+		return fmt.Errorf("%s: want two different ports, such as 51881,51882", helmvalues.Name("wireguard-ports"))
 	}
 	users := map[int]string{ports.PolicyProxy: "the policy proxy"}
 	for _, l := range slices.Backward(o.Listeners()) {
 		if other, taken := users[l.Port]; taken {
-			return fmt.Errorf("%s %d is already in use for %s: choose another port", l.Flag, l.Port, other)
+			return fmt.Errorf("%s is already in use for %s: choose another port", helmvalues.Setting(l.Flag, l.Port), other)
 		}
-		users[l.Port] = l.Flag
+		users[l.Port] = helmvalues.Name(l.Flag).String()
 	}
 	return nil
 }
@@ -188,7 +189,7 @@ func (o *Options) checkMTU() error {
 		least = 1440
 	}
 	if o.MTU != 0 && o.MTU < least {
-		return fmt.Errorf("--mtu %d is too small: want at least %d", o.MTU, least)
+		return fmt.Errorf("%s is too small: want at least %d", helmvalues.Setting("mtu", o.MTU), least)
 	}
 	return nil
 }

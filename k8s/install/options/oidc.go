@@ -2,9 +2,10 @@ package options
 
 import (
 	"cmp"
-	"errors"
+	"fmt"
 
 	"causeway/identity/spiffe/svid"
+	"causeway/internal/helmvalues"
 )
 
 // JWT configures JWT-SVIDs, which are issued whenever workload identity is enabled.
@@ -17,14 +18,19 @@ type JWT struct {
 	TTL string `json:"ttl,omitempty"`
 
 	// --oidc-port: TCP `PORT` of OIDC discovery, with --jwt-issuer (default ${ports.OIDC})
+	// +doc: TCP port of OIDC discovery, with workloadIdentity.jwt.issuer (default ${ports.OIDC})
 	Port uint16 `json:"port,omitempty"`
 }
 
 func (j JWT) check(enabled bool) error {
 	if !enabled && j != (JWT{}) {
-		return errors.New("--jwt-issuer, --jwt-ttl and --oidc-port require --workload-identity")
+		return fmt.Errorf("%s, %s and %s require %s",
+			helmvalues.Name("jwt-issuer"), helmvalues.Name("jwt-ttl"), helmvalues.Name("oidc-port"),
+			helmvalues.Setting("workload-identity", true))
 	}
-	_, err := svid.JWTSettings{TTL: j.TTL, Issuer: j.Issuer}.Parse(svid.JWTFlags)
+
+	names := svid.JWTSettings{TTL: helmvalues.Name("jwt-ttl").String(), Issuer: helmvalues.Name("jwt-issuer").String()}
+	_, err := svid.JWTSettings{TTL: j.TTL, Issuer: j.Issuer}.Parse(names)
 	return err
 }
 

@@ -5,9 +5,9 @@
 package options
 
 import (
-	"errors"
 	"fmt"
 	"log/slog"
+	"reflect"
 	"regexp"
 	"slices"
 	"strings"
@@ -16,6 +16,7 @@ import (
 
 	"causeway/identity"
 	"causeway/internal/clusterlabels"
+	"causeway/internal/helmvalues"
 	"causeway/internal/installopt"
 	"causeway/internal/upgrade"
 	"causeway/internal/validate"
@@ -89,23 +90,24 @@ func Matches(pattern, text string) bool {
 	return regexp.MustCompile("^(" + pattern + ")$").MatchString(text)
 }
 
-// Check validates the options. Each error names the relevant "clustermesh
-// install" flag.
+// Check validates the options. Each error names the relevant flag or Helm value.
 func (o *Options) Check() error {
 	if o.RouteByAddress && o.Mode != ModeChained {
-		return fmt.Errorf("--route-by-address requires --mode %s", ModeChained)
+		return fmt.Errorf("%s requires %s",
+			helmvalues.Setting("route-by-address", true), helmvalues.Setting("mode", ModeChained))
 	}
 	if err := validateNodeCIDRs(o); err != nil {
 		return err
 	}
 	if len(o.PodCIDRs) == 0 && !o.RouteByAddress {
-		return errors.New("the cluster's pod CIDRs are not known: " +
-			"pass --pod-cidr with the value of kube-controller-manager's --cluster-cidr, such as 10.244.0.0/16; " +
-			"if it has none, choose an unused CIDR and enable --allocate-node-cidrs")
+		return fmt.Errorf("the cluster's pod CIDRs are not known: %s the value of kube-controller-manager's "+
+			"--cluster-cidr, such as 10.244.0.0/16; if it has none, choose an unused CIDR and enable %s",
+			helmvalues.PassWith("pod-cidr"), helmvalues.Setting("allocate-node-cidrs", true))
 	}
 	if len(o.ServiceCIDRs) == 0 {
-		return errors.New("the cluster's service CIDRs are not known: " +
-			"pass --service-cidr with the value of kube-apiserver's --service-cluster-ip-range, such as 10.96.0.0/12")
+		return fmt.Errorf("the cluster's service CIDRs are not known: "+
+			"%s the value of kube-apiserver's --service-cluster-ip-range, such as 10.96.0.0/12",
+			helmvalues.PassWith("service-cidr"))
 	}
 	if err := o.checkDNS(); err != nil {
 		return err
@@ -118,49 +120,52 @@ func (o *Options) Check() error {
 		info = identity.ByAddressCluster(info)
 	}
 	if err := identity.CheckCluster(info); err != nil {
-		return fmt.Errorf("%w: see --cluster-name, --cluster-id, --pod-cidr and --service-cidr", err)
+		return fmt.Errorf("%w: see %s, %s, %s and %s",
+			err, helmvalues.Name("cluster-name"), helmvalues.Name("cluster-id"), helmvalues.Name("pod-cidr"),
+			helmvalues.Name("service-cidr"))
 	}
 	if _, err := clusterlabels.NewClusterLabels(o.ClusterLabels); err != nil {
-		return fmt.Errorf("--cluster-labels: %w", err)
+		return fmt.Errorf("%s: %w", helmvalues.Name("cluster-labels"), err)
 	}
 	if err := validate.Name("--namespace", o.Namespace); err != nil {
 		return err
 	}
 	if !Matches(installopt.ImagePattern, o.Image) {
-		return fmt.Errorf("--image %q is not an image name, such as %s:v1", o.Image, installopt.DefaultImage)
+		return fmt.Errorf("%s %q is not an image name, such as %s:v1",
+			helmvalues.Name("image"), o.Image, installopt.DefaultImage)
 	}
 	if o.Mode != ModeCNI && o.Mode != ModeChained {
-		return fmt.Errorf("--mode %q is not one of %s and %s", o.Mode, ModeCNI, ModeChained)
+		return fmt.Errorf("%s %q is not one of %s and %s", helmvalues.Name("mode"), o.Mode, ModeCNI, ModeChained)
 	}
 	if _, err := identity.ParseEncryption(string(o.Encryption)); err != nil {
-		return fmt.Errorf("--encryption: %w", err)
+		return fmt.Errorf("%s: %w", helmvalues.Name("encryption"), err)
 	}
 	if err := validateRouting(o); err != nil {
 		return err
 	}
 	if err := o.BigTCP.Check(); err != nil {
-		return fmt.Errorf("--big-tcp: %w", err)
+		return fmt.Errorf("%s: %w", helmvalues.Name("big-tcp"), err)
 	}
 	if o.Mode == ModeChained && o.BigTCP == api.BigTCPOn {
-		return fmt.Errorf("--big-tcp on is not supported with --mode %s, "+
-			"because the primary CNI plugin owns the pods' interfaces: configure it there", ModeChained)
+		return fmt.Errorf("%s is not supported with %s, because the primary CNI plugin owns the pods' interfaces: "+
+			"configure it there", helmvalues.Setting("big-tcp", "on"), helmvalues.Setting("mode", ModeChained))
 	}
 	for _, id := range o.Acknowledge {
 		if err := upgrade.CheckLimitation(id); err != nil {
-			return fmt.Errorf("--acknowledge: %w", err)
+			return fmt.Errorf("%s: %w", helmvalues.Name("acknowledge"), err)
 		}
 	}
 	if err := api.CheckAcknowledged(o.Acknowledge); err != nil {
-		return fmt.Errorf("--acknowledge: %w", err)
+		return fmt.Errorf("%s: %w", helmvalues.Name("acknowledge"), err)
 	}
 	if o.LogLevel != "" && new(slog.Level).UnmarshalText([]byte(o.LogLevel)) != nil {
-		return fmt.Errorf("--log-level %q is not one of debug, info, warn and error", o.LogLevel)
+		return fmt.Errorf("%s %q is not one of debug, info, warn and error", helmvalues.Name("log-level"), o.LogLevel)
 	}
 	if err := identity.CheckAliasPool(o.Aliases); err != nil {
-		return fmt.Errorf("--aliases: %w", err)
+		return fmt.Errorf("%s: %w", helmvalues.Name("aliases"), err)
 	}
 	if err := lb.CheckExternalCIDRs(o.ExternalBackendCIDRs); err != nil {
-		return fmt.Errorf("--external-backend-cidrs: %w", err)
+		return fmt.Errorf("%s: %w", helmvalues.Name("external-backend-cidrs"), err)
 	}
 	if err := o.checkMasquerade(); err != nil {
 		return err
@@ -178,7 +183,7 @@ func (o *Options) Check() error {
 		return err
 	}
 	for _, option := range installopt.All {
-		if err := option.Check(o); err != nil {
+		if err := o.checkDeclared(option); err != nil {
 			return err
 		}
 	}
@@ -208,38 +213,58 @@ func (o *Options) Check() error {
 	}
 	if a := o.APIServer; a != (APIServer{}) {
 		if a.Host == "" || a.Port == "" || strings.ContainsAny(a.String(), " \"'/\\") {
-			return fmt.Errorf("--api-server %q: want host:port, as nodes reach it", o.APIServer)
+			return fmt.Errorf("%s %q: want host:port, as nodes reach it", helmvalues.Name("api-server"), o.APIServer)
 		}
 	}
 	if o.Etcd.Members != 1 && o.Etcd.Members != 3 && o.Etcd.Members != 5 {
-		return fmt.Errorf(
-			"--etcd-members %d: want 3, which tolerates one failure, 5, or 1 for a cluster of one or two nodes",
-			o.Etcd.Members)
+		return fmt.Errorf("%s: want 3, which tolerates one failure, 5, or 1 for a cluster of one or two nodes",
+			helmvalues.Setting("etcd-members", o.Etcd.Members))
 	}
 	if q, err := resource.ParseQuantity(o.Etcd.StorageSize); err != nil || q.Sign() <= 0 {
-		return fmt.Errorf("--etcd-storage-size %q is not a size, such as %s", o.Etcd.StorageSize, installopt.DefaultStorage)
+		return fmt.Errorf("%s %q is not a size, such as %s",
+			helmvalues.Name("etcd-storage-size"), o.Etcd.StorageSize, installopt.DefaultStorage)
 	}
 	if o.Etcd.StorageClass != "" {
-		if err := validate.Name("--etcd-storage-class", strings.ReplaceAll(o.Etcd.StorageClass, ".", "-")); err != nil {
+		name := helmvalues.Name("etcd-storage-class").String()
+		if err := validate.Name(name, strings.ReplaceAll(o.Etcd.StorageClass, ".", "-")); err != nil {
 			return err
 		}
 	}
 	if n := len(o.Etcd.Nodes); n != 0 &&
 		(n != o.Etcd.Members || n != len(slices.Compact(slices.Sorted(slices.Values(o.Etcd.Nodes))))) {
-		return fmt.Errorf("--etcd-nodes %s: the %d etcd members need one node each: list as many as --etcd-members",
-			strings.Join(o.Etcd.Nodes, ","), o.Etcd.Members)
+		return fmt.Errorf("%s: the %d etcd members need one node each: list as many as %s",
+			helmvalues.Setting("etcd-nodes", strings.Join(o.Etcd.Nodes, ",")), o.Etcd.Members,
+			helmvalues.Name("etcd-members"))
 	}
 	if len(o.Etcd.Nodes) > 0 && o.Etcd.StorageClass != "" {
-		return errors.New("--etcd-nodes and --etcd-storage-class are mutually exclusive: " +
-			"the data is either on the nodes' disks or in volumes of a class")
+		return fmt.Errorf("%s and %s are mutually exclusive: the data is either on the nodes' disks or in volumes "+
+			"of a class", helmvalues.Name("etcd-nodes"), helmvalues.Name("etcd-storage-class"))
 	}
-	for _, d := range [][2]string{{"--cni-bin-dir", o.CNI.BinDir}, {"--cni-conf-dir", o.CNI.ConfDir}} {
+	for _, d := range [][2]string{{"cni-bin-dir", o.CNI.BinDir}, {"cni-conf-dir", o.CNI.ConfDir}} {
 		if d[1] != "" && !Matches(installopt.DirPattern, d[1]) {
-			return fmt.Errorf("%s %q: want the path of a directory on nodes, such as %s", d[0], d[1], DefaultCNIBinDir)
+			return fmt.Errorf("%s %q: want the path of a directory on nodes, such as %s",
+				helmvalues.Name(d[0]), d[1], DefaultCNIBinDir)
 		}
 	}
 	if !Matches(TokenPattern, o.Etcd.Token) && o.Release == "" { // The chart's schema has its own rule.
 		return fmt.Errorf("the etcd token %q is not up to 64 letters, digits and hyphens", o.Etcd.Token)
+	}
+	return nil
+}
+
+// checkDeclared applies an option's Min, Max and Pattern, unless it is zero. An agent would
+// reject the same values, but only by failing to start.
+func (o *Options) checkDeclared(option installopt.Option) error {
+	switch v := reflect.Indirect(option.In(o)); {
+	case !v.IsValid() || v.IsZero():
+	case option.Pattern != "":
+		if !Matches(option.Pattern, v.String()) {
+			return fmt.Errorf("%s: want %s", helmvalues.Name(option.Flag), option.Want) // A URL may hold a password.
+		}
+	case option.Max != 0:
+		if n := v.Convert(reflect.TypeFor[float64]()).Float(); !(n >= option.Min && n <= option.Max) {
+			return fmt.Errorf("%s: want %.0f to %.0f", helmvalues.Setting(option.Flag, v), option.Min, option.Max)
+		}
 	}
 	return nil
 }
@@ -259,8 +284,8 @@ func (o *Options) CheckChange(wanted *Options) error {
 		}
 	}
 	if size, err := resource.ParseQuantity(wanted.Etcd.StorageSize); err == nil && IsLarger(o.Etcd.StorageSize, size) {
-		return fmt.Errorf("--etcd-storage-size: cannot change the installed value %q to %q: volumes cannot shrink",
-			o.Etcd.StorageSize, wanted.Etcd.StorageSize)
+		return fmt.Errorf("%s: cannot change the installed value %q to %q: volumes cannot shrink",
+			helmvalues.Name("etcd-storage-size"), o.Etcd.StorageSize, wanted.Etcd.StorageSize)
 	}
 	return nil
 }
@@ -271,8 +296,9 @@ func (o *Options) HasNodeAPI() bool {
 }
 
 func errFixed(flag, has, wants, why string) error {
-	return fmt.Errorf("--%s: cannot change the installed value %q to %q: %s; "+
-		"uninstall with --purge first, which disconnects all other clusters", flag, has, wants, why)
+	purge := helmvalues.Either("uninstall with --purge", "run helm uninstall and clustermesh uninstall --purge")
+	return fmt.Errorf("%s: cannot change the installed value %q to %q: %s; %s first, which disconnects all other clusters",
+		helmvalues.Name(flag), has, wants, why, purge)
 }
 
 // EncryptsPods reports whether agents encrypt a primary CNI plugin's traffic.

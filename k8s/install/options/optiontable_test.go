@@ -18,7 +18,7 @@ func TestEveryListenerIsInThePortTable(t *testing.T) {
 	o.GlobalDNS.Zones = []string{"example.com"}
 	o.WorkloadIdentity.JWT.Issuer = "https://example.com"
 	for _, l := range o.Listeners() {
-		if p := ports.Lookup(uint16(l.Port)); "--"+p.Flag != l.Flag || p.UDP() != l.UDP {
+		if p := ports.Lookup(uint16(l.Port)); p.Flag != l.Flag || p.UDP() != l.UDP {
 			t.Errorf("%+v: internal/ports has %+v", l, p)
 		}
 	}

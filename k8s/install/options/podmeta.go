@@ -1,7 +1,6 @@
 package options
 
 import (
-	"errors"
 	"fmt"
 	"regexp"
 	"strings"
@@ -12,20 +11,20 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 
+	"causeway/internal/helmvalues"
 	"causeway/internal/installopt"
 )
 
-// checkPodMeta returns errors that start with the last part of the flag's name.
-func (w *Workload) checkPodMeta() error {
+func (w *Workload) checkPodMeta(component string) error {
 	if name := w.PriorityClassName; name != "" {
 		if problems := validation.IsDNS1123Subdomain(name); len(problems) > 0 {
-			return fmt.Errorf("priority-class %q: %s", name, problems[0])
+			return fmt.Errorf("%s %q: %s", helmvalues.Name(component+"-priority-class"), name, problems[0])
 		}
 	}
 	if problems := apivalidation.ValidateAnnotations(w.PodAnnotations, field.NewPath("")); len(problems) > 0 {
-		return fmt.Errorf("pod-annotations: %s", problems[0].ErrorBody())
+		return fmt.Errorf("%s: %s", helmvalues.Name(component+"-pod-annotations"), problems[0].ErrorBody())
 	}
-	return checkLabels("pod-labels", w.PodLabels)
+	return checkLabels(component+"-pod-labels", w.PodLabels)
 }
 
 // UpdateStrategy is the part of a DaemonSet's strategy that agents support. They
@@ -58,7 +57,8 @@ func ParseUpdateStrategy(text string) (s UpdateStrategy) {
 func (s UpdateStrategy) check() error {
 	if n := s.RollingUpdate.MaxUnavailable; n != nil && ((n.Type == intstr.Int && n.IntVal < 1) ||
 		(n.Type == intstr.String && !regexp.MustCompile("^"+installopt.PercentPattern+"$").MatchString(n.StrVal))) {
-		return errors.New("--agent-update-strategy: want OnDelete, a positive number, or a percentage such as 25%")
+		return fmt.Errorf("%s: want OnDelete, a positive number, or a percentage such as 25%%",
+			helmvalues.Name("agent-update-strategy"))
 	}
 	return nil
 }

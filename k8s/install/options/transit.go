@@ -1,7 +1,6 @@
 package options
 
 import (
-	"errors"
 	"fmt"
 	"net"
 	"regexp"
@@ -12,6 +11,7 @@ import (
 	apivalidation "k8s.io/apimachinery/pkg/api/validation"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 
+	"causeway/internal/helmvalues"
 	"causeway/internal/installopt"
 	"causeway/tunnel/transit"
 )
@@ -30,6 +30,7 @@ type Transit struct {
 	Service corev1.ServiceType `json:"service,omitempty"`
 
 	// --transit-service-port: `PORT` of the transit load balancer, such as 443 (default: --transit-port)
+	// +doc: Port of the transit load balancer, such as 443 (default: ports.transit)
 	ServicePort uint16 `json:"servicePort,omitempty"`
 
 	// --transit-tcp-only: leave UDP out of the transit Service, for load balancers that cannot serve both
@@ -96,20 +97,23 @@ func (t Transit) check() error {
 	if !slices.Contains([]corev1.ServiceType{
 		"", corev1.ServiceTypeLoadBalancer, corev1.ServiceTypeNodePort,
 	}, t.Service) {
-		return fmt.Errorf("--transit %q: want loadbalancer, nodeport or off", t.Service)
+		return fmt.Errorf("%s %q: want loadbalancer, nodeport or off", helmvalues.Name("transit"), t.Service)
 	}
 	if t.Service == "" && (t.ServicePort != 0 || t.TCPOnly || len(t.Annotations) > 0) {
-		return errors.New("--transit-service-port, --transit-tcp-only and --transit-annotation require --transit")
+		return fmt.Errorf("%s, %s and %s require %s",
+			helmvalues.Name("transit-service-port"), helmvalues.Setting("transit-tcp-only", true),
+			helmvalues.Name("transit-annotation"), helmvalues.Name("transit"))
 	}
-	if problems := apivalidation.ValidateAnnotations(t.Annotations,
-		field.NewPath("--transit-annotation")); len(problems) > 0 {
+	path := field.NewPath(helmvalues.Name("transit-annotation").String())
+	if problems := apivalidation.ValidateAnnotations(t.Annotations, path); len(problems) > 0 {
 		return problems[0]
 	}
 	shape := regexp.MustCompile("^" + installopt.HostPortPattern + "$")
 	for _, address := range t.Addresses {
 		_, port, _ := net.SplitHostPort(address)
 		if n, err := strconv.ParseUint(port, 10, 16); err != nil || n == 0 || !shape.MatchString(address) {
-			return fmt.Errorf("--transit-address %q: want HOST:PORT, such as mesh.example.com:7970", address)
+			return fmt.Errorf("%s %q: want HOST:PORT, such as mesh.example.com:7970",
+				helmvalues.Name("transit-address"), address)
 		}
 	}
 	return t.TransitProxy.check()
@@ -117,13 +121,14 @@ func (t Transit) check() error {
 
 func (p TransitProxy) check() error {
 	if p.Proxy == "" && p != (TransitProxy{}) {
-		return errors.New(
-			"--transit-no-proxy, --transit-proxy-secret and --transit-proxy-ca-secret require --transit-proxy")
+		return fmt.Errorf("%s, %s and %s require %s",
+			helmvalues.Name("transit-no-proxy"), helmvalues.Name("transit-proxy-secret"),
+			helmvalues.Name("transit-proxy-ca-secret"), helmvalues.Name("transit-proxy"))
 	} else if p.Proxy == "" {
 		return nil
 	}
 	if err := (&transit.Proxy{URL: p.Proxy, Exclude: transit.SplitExclusions(p.NoProxy)}).Validate(); err != nil {
-		return fmt.Errorf("--transit-proxy: %w", err)
+		return fmt.Errorf("%s: %w", helmvalues.Name("transit-proxy"), err)
 	}
 	return nil
 }

@@ -2,13 +2,13 @@ package options
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"net/netip"
 	"reflect"
 	"slices"
 	"strings"
 
+	"causeway/internal/helmvalues"
 	"causeway/internal/installopt"
 	"causeway/internal/ports"
 	"causeway/k8s/install/internal/jsontree"
@@ -17,6 +17,7 @@ import (
 // UI configures the shared web UI. Its strings become flags of its command, without "ui-".
 type UI struct {
 	// --ui: run the shared web UI in the cluster; --ui=false removes it
+	// +doc: Run the shared web UI in the cluster; ui.enabled=false removes it
 	// +default: false
 	// +resets: ui
 	Enabled bool `json:"enabled,omitempty"`
@@ -94,7 +95,7 @@ func (u UI) settings() (all []uiSetting) {
 		if value, ok := strings.CutPrefix(o.Value, "ui."); ok && ValueType(o).Kind() == reflect.String {
 			pattern := o.Schema["pattern"].(string)
 			text := installopt.FieldAt(u, value).String()
-			all = append(all, uiSetting{value, strings.TrimPrefix(o.Flag, "ui-"), pattern, o.Want, text})
+			all = append(all, uiSetting{value, o.Flag, pattern, o.Want, text})
 		}
 	}
 	return all
@@ -102,11 +103,12 @@ func (u UI) settings() (all []uiSetting) {
 
 func (u UI) check() error {
 	if !u.Enabled && jsontree.Text(u) != "{}" {
-		return errors.New("the flags that start with --ui- require --ui")
+		return fmt.Errorf("the %s require %s",
+			helmvalues.Either("flags that start with --ui-", "ui.* values"), helmvalues.Setting("ui", true))
 	}
 	for _, s := range u.settings() {
 		if !Matches(s.pattern, s.text) {
-			return fmt.Errorf("--ui-%s %q: want %s", s.flag, s.text, s.want)
+			return fmt.Errorf("%s %q: want %s", helmvalues.Name(s.flag), s.text, s.want)
 		}
 	}
 	for _, proxy := range u.TrustedProxies {
@@ -114,21 +116,22 @@ func (u UI) check() error {
 		_, notCIDR := netip.ParsePrefix(proxy)
 		isName := Matches(`([-a-z0-9]+\.)*[a-z][-a-z0-9]*\.?`, proxy)
 		if !Matches(installopt.ProxyPattern, proxy) || (notIP != nil && notCIDR != nil && !isName) {
-			return fmt.Errorf("--ui-trusted-proxies %q: want an IP, a CIDR or a DNS name that only the proxy has", proxy)
+			return fmt.Errorf("%s %q: want an IP, a CIDR or a DNS name that only the proxy has",
+				helmvalues.Name("ui-trusted-proxies"), proxy)
 		}
 	}
 	for _, namespace := range u.AllowNamespaces {
 		if !Matches(installopt.LabelPattern, namespace) {
-			return fmt.Errorf("--ui-allow-namespaces %q: want a namespace's name", namespace)
+			return fmt.Errorf("%s %q: want a namespace's name", helmvalues.Name("ui-allow-namespaces"), namespace)
 		}
 	}
 	for _, cidr := range u.AllowCIDRs {
 		if cidr != cidr.Masked() {
-			return fmt.Errorf("--ui-allow-cidrs %s has host bits: want %s", cidr, cidr.Masked())
+			return fmt.Errorf("%s has host bits: want %s", helmvalues.Setting("ui-allow-cidrs", cidr), cidr.Masked())
 		}
 	}
 	if slices.Contains(u.Observers, "") {
-		return errors.New("--ui-observers: a group's name is empty")
+		return fmt.Errorf("%s: a group's name is empty", helmvalues.Name("ui-observers"))
 	}
 	return nil
 }

@@ -2,7 +2,6 @@ package options
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"regexp"
 	"strings"
@@ -10,6 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 
 	"causeway/identity/spiffe/svid"
+	"causeway/internal/helmvalues"
 	"causeway/internal/installopt"
 	"causeway/k8s/install/internal/naming"
 )
@@ -18,6 +18,7 @@ import (
 type WorkloadIdentity struct {
 	// --workload-identity: give pods SPIFFE SVIDs; --workload-identity=false stops that and deletes the
 	//   workload CA
+	// +doc: Give pods SPIFFE SVIDs; workloadIdentity.enabled=false stops that and deletes the workload CA
 	// +default: false
 	// +agent: workloadIdentity.enabled
 	// +resets: workloadIdentity
@@ -88,16 +89,20 @@ func (w WorkloadIdentity) check(mode string) error {
 		return err
 	}
 	if !w.Enabled && w != (WorkloadIdentity{}) {
-		return errors.New("--svid-ttl and --workload-ca-secret require --workload-identity")
+		return fmt.Errorf("%s and %s require %s",
+			helmvalues.Name("svid-ttl"), helmvalues.Name("workload-ca-secret"),
+			helmvalues.Setting("workload-identity", true))
 	}
 	if _, err := svid.ParseTTL(w.TTL); err != nil {
-		return fmt.Errorf("--svid-ttl: %w", err)
+		return fmt.Errorf("%s: %w", helmvalues.Name("svid-ttl"), err)
 	}
 	if w.CASecret == naming.WorkloadCA || w.CASecret == naming.Authority {
-		return fmt.Errorf("--workload-ca-secret %s: Causeway uses that Secret itself; choose another name", w.CASecret)
+		return fmt.Errorf("%s: Causeway uses that Secret itself; choose another name",
+			helmvalues.Setting("workload-ca-secret", w.CASecret))
 	}
 	if problems := validation.IsDNS1123Subdomain(w.CASecret); w.CASecret != "" && len(problems) > 0 {
-		return fmt.Errorf("--workload-ca-secret %q: %s", w.CASecret, strings.Join(problems, "; "))
+		return fmt.Errorf("%s %q: %s",
+			helmvalues.Name("workload-ca-secret"), w.CASecret, strings.Join(problems, "; "))
 	}
 	return nil
 }
@@ -114,13 +119,18 @@ func (w WorkloadIdentity) checkVolume(mode string) error {
 	valid := func(pattern, value string) bool { return regexp.MustCompile(`^(` + pattern + `)?$`).MatchString(value) }
 	switch {
 	case !w.Enabled && (w.CSIDriver != "" || w.KubeletDir != ""):
-		return errors.New("--csi-driver and --kubelet-dir require --workload-identity")
+		return fmt.Errorf("%s and %s require %s",
+			helmvalues.Name("csi-driver"), helmvalues.Name("kubelet-dir"),
+			helmvalues.Setting("workload-identity", true))
 	case !valid(installopt.CSIDriverPattern, w.CSIDriver):
-		return fmt.Errorf("--csi-driver %q: want a lower-case DNS name of at most 63 characters, or none", w.CSIDriver)
+		return fmt.Errorf("%s %q: want a lower-case DNS name of at most 63 characters, or none",
+			helmvalues.Name("csi-driver"), w.CSIDriver)
 	case !valid(installopt.KubeletDirPattern, w.KubeletDir):
-		return fmt.Errorf("--kubelet-dir %q: want an absolute path without a final slash", w.KubeletDir)
+		return fmt.Errorf("%s %q: want an absolute path without a final slash",
+			helmvalues.Name("kubelet-dir"), w.KubeletDir)
 	case w.CSIDriver == svid.NoCSIDriver && mode == ModeChained:
-		return errors.New("--csi-driver none is not supported with --mode chained, where pods need the volume")
+		return fmt.Errorf("%s is not supported with %s, where pods need the volume",
+			helmvalues.Setting("csi-driver", "none"), helmvalues.Setting("mode", "chained"))
 	}
 	return nil
 }

@@ -12,6 +12,8 @@ import (
 	"k8s.io/apimachinery/pkg/api/validate/content"
 	metavalidation "k8s.io/apimachinery/pkg/apis/meta/v1/validation"
 	"k8s.io/apimachinery/pkg/util/validation"
+
+	"causeway/internal/helmvalues"
 )
 
 // Etcd configures Causeway's etcd.
@@ -139,37 +141,38 @@ func (w Workload) Admits(n *corev1.Node) (selected bool, taints []corev1.Taint) 
 func (o *Options) checkWorkloads() error {
 	for _, name := range o.ImagePullSecrets {
 		if problems := validation.IsDNS1123Subdomain(name); len(problems) > 0 {
-			return fmt.Errorf("--image-pull-secrets %q: %s", name, problems[0])
+			return fmt.Errorf("%s %q: %s", helmvalues.Name("image-pull-secrets"), name, problems[0])
 		}
 	}
 	workloads := o.Workloads()
 	for _, name := range slices.Sorted(maps.Keys(workloads)) {
-		if err := workloads[name].check(); err != nil {
-			return fmt.Errorf("--%s-%w", name, err)
+		if err := workloads[name].check(name); err != nil {
+			return err
 		}
 	}
 	if err := o.Agent.UpdateStrategy.check(); err != nil {
 		return err
 	}
 	if o.Controller.Replicas < 0 {
-		return fmt.Errorf("--controller-replicas %d: want at least 1", o.Controller.Replicas)
+		return fmt.Errorf("%s: want at least 1", helmvalues.Setting("controller-replicas", o.Controller.Replicas))
 	}
-	return checkLabels("--monitoring-labels", o.Metrics.Labels)
+	return checkLabels("monitoring-labels", o.Metrics.Labels)
 }
 
-// check returns errors that start with the last part of the flag's name.
-func (w *Workload) check() error {
+// check validates the settings of a component, with whose name their flags start.
+func (w *Workload) check(component string) error {
+	resources := helmvalues.Name(component + "-resources")
 	for _, list := range []corev1.ResourceList{w.Resources.Requests, w.Resources.Limits} {
 		for name, amount := range list {
 			if !slices.Contains(ResourceNames, name) || amount.Sign() < 0 {
-				return fmt.Errorf("resources %s=%s: want a positive amount of cpu, memory or ephemeral-storage",
-					name, &amount)
+				return fmt.Errorf("%s %s=%s: want a positive amount of cpu, memory or ephemeral-storage",
+					resources, name, &amount)
 			}
 		}
 	}
 	for name, limit := range w.Resources.Limits {
 		if request := w.Resources.Requests[name]; request.Cmp(limit) > 0 {
-			return fmt.Errorf("resources: the %s request %s exceeds the limit %s", name, &request, &limit)
+			return fmt.Errorf("%s: the %s request %s exceeds the limit %s", resources, name, &request, &limit)
 		}
 	}
 	for _, t := range w.Tolerations {
@@ -181,13 +184,13 @@ func (w *Workload) check() error {
 			problems = append(problems, "the effect must be NoSchedule, PreferNoSchedule or NoExecute")
 		}
 		if len(problems) > 0 {
-			return fmt.Errorf("tolerations %q: %s", t.Key, strings.Join(problems, "; "))
+			return fmt.Errorf("%s %q: %s", helmvalues.Name(component+"-tolerations"), t.Key, strings.Join(problems, "; "))
 		}
 	}
-	if err := w.checkPodMeta(); err != nil {
+	if err := w.checkPodMeta(component); err != nil {
 		return err
 	}
-	return checkLabels("node-selector", w.NodeSelector)
+	return checkLabels(component+"-node-selector", w.NodeSelector)
 }
 
 var (
@@ -199,7 +202,7 @@ var (
 
 func checkLabels(flag string, labels map[string]string) error {
 	if problems := metavalidation.ValidateLabels(labels, nil); len(problems) > 0 {
-		return fmt.Errorf("%s: %s", flag, problems[0].ErrorBody())
+		return fmt.Errorf("%s: %s", helmvalues.Name(flag), problems[0].ErrorBody())
 	}
 	return nil
 }

@@ -60,7 +60,7 @@ Exit codes:
 	flags := cmd.Flags()
 	flags.DurationVar(&f.timeout, "timeout", 10*time.Minute, "time limit for the whole test, without the cleanup")
 	// Cluster DNS caches a missing name for up to 30 s.
-	flags.DurationVar(&f.Patience, "check-timeout", 45*time.Second, "how long to retry a failing check")
+	flags.DurationVar(&f.RetryTimeout, "check-timeout", 45*time.Second, "how long to retry a failing check")
 	flags.BoolVar(&f.Keep, "keep", false, "keep the namespace and its pods")
 	flags.StringSliceVar(&f.Skip, "skip", nil, "`CHECKS` to leave out: "+strings.Join(connectivity.Optional, ", "))
 	flags.StringVar(&f.pods.Image, "image", "", "Causeway `IMAGE` for the probe pods (default: the agents')")
@@ -76,7 +76,7 @@ func (f connectivityFlags) check(cmd *cobra.Command) error {
 		}
 	}
 	switch {
-	case f.timeout <= 0 || f.Patience <= 0:
+	case f.timeout <= 0 || f.RetryTimeout <= 0:
 		return cli.UsageError("--timeout and --check-timeout must be positive")
 	case cmd.Flags().Changed("node"):
 		return cli.UsageError("--node does not apply: select the probe pods' nodes with --node-selector")

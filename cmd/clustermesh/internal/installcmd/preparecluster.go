@@ -8,6 +8,7 @@ import (
 
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/render"
+	"causeway/internal/helmvalues"
 	"causeway/internal/validate"
 	"causeway/k8s/install"
 )
@@ -42,6 +43,9 @@ clustermesh install and upgrade. It exits with 2, before it changes anything, if
 					return err
 				}
 				p.Values = string(text)
+
+				restore := helmvalues.WordForChart()
+				defer restore()
 			}
 			c, err := k.Open()
 			if err != nil {

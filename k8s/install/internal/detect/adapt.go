@@ -13,6 +13,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"causeway/identity"
+	"causeway/internal/helmvalues"
 	"causeway/internal/ports"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/podnetwork"
@@ -42,7 +43,8 @@ func (det Detector) AdaptAddresses(ctx context.Context, s podnetwork.Survey, o *
 			return err
 		}
 		if len(o.PodCIDRs) == 0 && len(s.Nodes) > 0 {
-			why = "the CIDR that contains the Nodes' pod CIDRs is not known; --pod-cidr sets it"
+			why = fmt.Sprintf("the CIDR that contains the Nodes' pod CIDRs is not known; %s sets it",
+				helmvalues.Name("pod-cidr"))
 		}
 	}
 	if why != "" && !keepRouting {
@@ -54,7 +56,8 @@ func (det Detector) AdaptAddresses(ctx context.Context, s podnetwork.Survey, o *
 			return err
 		}
 		if len(o.PodCIDRs) == 0 {
-			f.Note("pod CIDRs: unknown, so pods get alias IPs between clusters; --pod-cidr declares them")
+			f.Note("pod CIDRs: unknown, so pods get alias IPs between clusters; %s declares them",
+				helmvalues.Name("pod-cidr"))
 		}
 	}
 	for _, found := range []struct {

@@ -13,6 +13,7 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"causeway/internal/helmvalues"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/options"
 )
@@ -21,7 +22,8 @@ import (
 func (det Detector) APIServer(ctx context.Context) (string, error) {
 	endpoint, err := det.controlPlaneEndpoint(ctx)
 	if err != nil {
-		return "", fmt.Errorf("%w: pass --api-server host:port, as nodes reach it", err)
+		return "", fmt.Errorf("%w: %s host:port, as nodes reach it",
+			err, helmvalues.Pass(helmvalues.Name("api-server")))
 	}
 	// The kubelets use this name too, and it survives a change of addresses.
 	if hasHostName(endpoint) {
@@ -80,7 +82,7 @@ func (det Detector) APIServerWarnings(ctx context.Context, o options.Options) []
 		endpoint, _, _ = net.SplitHostPort(endpoint)
 	}
 	return []string{fmt.Sprintf("agents reach the API server at %s, and fail if that address changes: "+
-		"to use kubeadm's name for it, set --api-server to %s", o.APIServer, endpoint)}
+		"to use kubeadm's name for it, set %s to %s", o.APIServer, helmvalues.Name("api-server"), endpoint)}
 }
 
 // hasHostName reports whether "host:port" has a DNS name.
@@ -101,7 +103,8 @@ func isLoopback(host string) bool {
 
 // errLoopback means that the kubeconfig has a loopback address, which nodes
 // cannot use.
-var errLoopback = errors.New("is a loopback address: pass --api-server host:port, as nodes reach it")
+var errLoopback = helmvalues.Errorf("is a loopback address: %s host:port, as nodes reach it",
+	helmvalues.Pass(helmvalues.Name("api-server")))
 
 // advertisedAPIServer returns the API server's address from the endpoints of the
 // Service "kubernetes", for when the kubeconfig has none that nodes can use. It
@@ -123,12 +126,13 @@ func (det Detector) advertisedAPIServer(ctx context.Context, why error) (string,
 func apiServer(host string) (string, error) {
 	u, err := url.Parse(host)
 	if err != nil || u.Hostname() == "" {
-		return "", fmt.Errorf("the API server's URL %q has no host: pass --api-server host:port, as nodes reach it",
-			host)
+		return "", fmt.Errorf("the API server's URL %q has no host: %s host:port, as nodes reach it",
+			host, helmvalues.Pass(helmvalues.Name("api-server")))
 	}
 	if strings.Trim(u.Path, "/") != "" {
 		return "", fmt.Errorf("the kubeconfig's API server is at %s, behind a path-based proxy that agents cannot "+
-			"use: pass --api-server host:port, as nodes reach the API server directly", host)
+			"use: %s host:port, as nodes reach the API server directly",
+			host, helmvalues.Pass(helmvalues.Name("api-server")))
 	}
 	name := u.Hostname()
 	port := u.Port()

@@ -2,6 +2,7 @@ package detect
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -11,6 +12,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"causeway/identity"
+	"causeway/internal/helmvalues"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/podnetwork"
 	"causeway/k8s/install/options"
@@ -62,11 +64,14 @@ func podFirewallWarnings(aws *appsv1.DaemonSet) (warnings []string) {
 func awsTransitWarnings(t options.Transit, hasController bool) []string {
 	switch {
 	case !hasController && !t.TCPOnly:
-		return []string{"the transit Service will get no address, because AWS's cloud provider rejects a load " +
-			"balancer with both TCP and UDP: pass --transit-tcp-only, or install the AWS Load Balancer Controller"}
+		return []string{fmt.Sprintf("the transit Service will get no address, "+
+			"because AWS's cloud provider rejects a load balancer with both TCP and UDP: %s, "+
+			"or install the AWS Load Balancer Controller",
+			helmvalues.Pass(helmvalues.Setting("transit-tcp-only", true)))}
 	case hasController && t.Annotations[awsScheme] == "" && t.Annotations[awsInternal] == "":
-		return []string{"the transit load balancer will be internal by default, so only peers with a route into " +
-			"the VPC can reach it: set " + awsScheme + " to internet-facing or internal with --transit-annotation"}
+		return []string{fmt.Sprintf("the transit load balancer will be internal by default, "+
+			"so only peers with a route into the VPC can reach it: set %s to internet-facing or internal with %s",
+			awsScheme, helmvalues.Name("transit-annotation"))}
 	}
 	return nil
 }
@@ -91,8 +96,9 @@ func globalDNSWarnings(g options.GlobalDNS, hasController bool) []string {
 		return []string{"the global DNS Service will get no address, because AWS's cloud provider rejects a load " +
 			"balancer with both TCP and UDP: install the AWS Load Balancer Controller"}
 	case g.Annotations[awsScheme] == "" && g.Annotations[awsInternal] == "":
-		return []string{"the global DNS load balancer will be internal by default, so public resolvers cannot " +
-			"reach it: set " + awsScheme + " to internet-facing or internal with --global-dns-annotation"}
+		return []string{fmt.Sprintf("the global DNS load balancer will be internal by default, "+
+			"so public resolvers cannot reach it: set %s to internet-facing or internal with %s",
+			awsScheme, helmvalues.Name("global-dns-annotation"))}
 	}
 	return nil
 }

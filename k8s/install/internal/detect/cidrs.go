@@ -11,6 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"causeway/internal/helmvalues"
 	"causeway/k8s/install/internal/chart"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/podnetwork"
@@ -35,7 +36,7 @@ func (det Detector) CheckCIDRs(ctx context.Context, has *options.Options, o opti
 		actual.ServiceCIDRs = det.apiServerIPs(ctx)
 	}
 	judge := func(flag string, cidrs []netip.Prefix, installed bool, problem string) {
-		text := fmt.Sprintf("%s %s: %s", flag, commaList(cidrs), problem)
+		text := fmt.Sprintf("%s: %s", helmvalues.Setting(flag, commaList(cidrs)), problem)
 		switch {
 		case problem == "" || len(cidrs) == 0:
 		case installed:
@@ -44,11 +45,11 @@ func (det Detector) CheckCIDRs(ctx context.Context, has *options.Options, o opti
 			err = errors.Join(err, errors.New(text))
 		}
 	}
-	judge("--pod-cidr", o.PodCIDRs, has != nil && slices.Equal(has.PodCIDRs, o.PodCIDRs), podCIDRProblem(s, o))
-	judge("--service-cidr", o.ServiceCIDRs, has != nil && slices.Equal(has.ServiceCIDRs, o.ServiceCIDRs),
+	judge("pod-cidr", o.PodCIDRs, has != nil && slices.Equal(has.PodCIDRs, o.PodCIDRs), podCIDRProblem(s, o))
+	judge("service-cidr", o.ServiceCIDRs, has != nil && slices.Equal(has.ServiceCIDRs, o.ServiceCIDRs),
 		serviceCIDRProblem(s, o.ServiceCIDRs, actual.ServiceCIDRs))
 	if p, ok := uncovered(actual.PodCIDRs, o.PodCIDRs); ok && err == nil && !o.RouteByAddress {
-		judge("--pod-cidr", o.PodCIDRs, true,
+		judge("pod-cidr", o.PodCIDRs, true,
 			fmt.Sprintf("does not contain kubeadm's pod subnet %s, so agents may fail on new nodes", p))
 	}
 	return err
@@ -153,11 +154,11 @@ func AllocatorWarnings(s podnetwork.Survey, o options.Options) []string {
 	for _, n := range AllocationNodes(s.Nodes) {
 		switch {
 		case o.NodeCIDRs.Allocate && n.ByKubernetes():
-			return []string{fmt.Sprintf("--allocate-node-cidrs has no effect, because %s has allocated "+
-				"the pod CIDR of node %s", n.Allocator, n.Name)}
+			return []string{fmt.Sprintf("%s has no effect, because %s has allocated the pod CIDR of node %s",
+				helmvalues.Setting("allocate-node-cidrs", true), n.Allocator, n.Name)}
 		case !o.NodeCIDRs.Allocate && o.Mode == options.ModeCNI && n.Allocator == nodecidrs.Name:
-			return []string{fmt.Sprintf("Causeway has allocated the pod CIDR of node %s: "+
-				"without --allocate-node-cidrs, new nodes need one from Kubernetes", n.Name)}
+			return []string{fmt.Sprintf("Causeway has allocated the pod CIDR of node %s: without %s, "+
+				"new nodes need one from Kubernetes", n.Name, helmvalues.Setting("allocate-node-cidrs", true))}
 		}
 	}
 	return nil

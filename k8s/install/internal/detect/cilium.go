@@ -13,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/version"
 
 	"causeway/internal/cilium"
+	"causeway/internal/helmvalues"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/options"
 )
@@ -120,8 +121,9 @@ func (a *CiliumAgents) warnings(cluster string) []string {
 	}
 	if name := a.Config["cluster-name"]; name != "" && name != "default" && name != cluster {
 		warnings = append(warnings,
-			fmt.Sprintf("Cilium calls this cluster %q and Causeway %q, so they disagree about policies that select "+
-				"io.cilium.k8s.policy.cluster: use the same --cluster-name", name, cluster))
+			fmt.Sprintf("Cilium calls this cluster %q and Causeway %q, "+
+				"so they disagree about policies that select io.cilium.k8s.policy.cluster: use the same %s",
+				name, cluster, helmvalues.Name("cluster-name")))
 	}
 	return warnings
 }

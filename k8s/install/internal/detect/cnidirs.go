@@ -10,6 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/version"
 
+	"causeway/internal/helmvalues"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/options"
 )
@@ -36,9 +37,10 @@ func (det Detector) CNIDirs(ctx context.Context, o *options.Options) error {
 	for i := range nodes {
 		dirs := cniDirsOf(&nodes[i])
 		if first := cniDirsOf(&nodes[0]); dirs != first {
-			return fmt.Errorf("nodes %s and %s use different CNI directories, but an installation supports only "+
-				"one: use nodes of the same kind and version, or pass --cni-bin-dir and --cni-conf-dir",
-				nodes[0].Name, nodes[i].Name)
+			return fmt.Errorf("nodes %s and %s use different CNI directories, "+
+				"but an installation supports only one: use nodes of the same kind and version, or %s and %s",
+				nodes[0].Name, nodes[i].Name, helmvalues.Pass(helmvalues.Name("cni-bin-dir")),
+				helmvalues.Name("cni-conf-dir"))
 		}
 		o.CNI.BinDir = dirs.bin
 		o.CNI.ConfDir = dirs.conf

@@ -12,6 +12,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"sigs.k8s.io/yaml"
 
+	"causeway/internal/helmvalues"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/options"
 )
@@ -60,7 +61,8 @@ func (det Detector) kubeadmConfig(ctx context.Context) (config kubeadmConfig, er
 func (det Detector) readKubeadmConfig(ctx context.Context, o *options.Options) error {
 	config, err := det.kubeadmConfig(ctx)
 	if err != nil {
-		return fmt.Errorf("%w: pass --pod-cidr and --service-cidr", err)
+		return fmt.Errorf("%w: %s and %s",
+			err, helmvalues.Pass(helmvalues.Name("pod-cidr")), helmvalues.Name("service-cidr"))
 	}
 	for _, f := range []struct {
 		to   *[]netip.Prefix
@@ -70,7 +72,8 @@ func (det Detector) readKubeadmConfig(ctx context.Context, o *options.Options) e
 			continue
 		}
 		if *f.to, err = ParsePrefixes(strings.Split(f.text, ",")); err != nil {
-			return fmt.Errorf("ConfigMap kube-system/kubeadm-config: %w: pass --pod-cidr and --service-cidr", err)
+			return fmt.Errorf("ConfigMap kube-system/kubeadm-config: %w: %s and %s",
+				err, helmvalues.Pass(helmvalues.Name("pod-cidr")), helmvalues.Name("service-cidr"))
 		}
 	}
 	return nil

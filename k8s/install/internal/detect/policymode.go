@@ -7,6 +7,7 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
 	"causeway/internal/cilium"
+	"causeway/internal/helmvalues"
 	"causeway/k8s/install/options"
 	"causeway/k8s/watch"
 	"causeway/policy"
@@ -39,8 +40,9 @@ func (det Detector) DescribePolicyMode(ctx context.Context, o options.Options, f
 	m := PolicyModeOf(&o, beside)
 	switch {
 	case beside != nil && beside.Config == nil && o.Policy.Mode == "":
-		warn("the ConfigMap %s/%s is missing or unreadable. If agents cannot read it either, they deny the traffic "+
-			"between clusters that no policy allows: set --policy-mode to Cilium's mode", beside.Namespace, cilium.ConfigName)
+		warn("the ConfigMap %s/%s is missing or unreadable. If agents cannot read it either, "+
+			"they deny the traffic between clusters that no policy allows: set %s to Cilium's mode",
+			beside.Namespace, cilium.ConfigName, helmvalues.Name("policy-mode"))
 	case m.Problem != "":
 		warn("policy mode %s (%s)", m.Describe(), m.Problem)
 	case !m.IsDefault():
@@ -56,15 +58,15 @@ func (det Detector) DescribePolicyMode(ctx context.Context, o options.Options, f
 		return nil
 	}
 	if theirs := beside.policyMode(); theirs.Problem == "" && theirs.String() != m.String() {
-		warn("the policy mode is %s between clusters, but Cilium's is %s: "+
-			"to follow Cilium, unset --policy-mode and --policy-audit", m, theirs)
+		warn("the policy mode is %s between clusters, but Cilium's is %s: to follow Cilium, unset %s and %s",
+			m, theirs, helmvalues.Name("policy-mode"), helmvalues.Setting("policy-audit", true))
 	}
 	overrides, err := det.api.ListOptional(ctx, "cilium.io/v2", "CiliumNodeConfig", 0)
 	for _, c := range overrides {
 		set, _, _ := unstructured.NestedStringMap(c.Object, "spec", "defaults")
 		if o.Policy.Mode == "" && set[cilium.PolicyKey]+set[cilium.AuditKey] != "" {
 			warn("CiliumNodeConfig %s/%s sets the policy mode of some nodes, which Causeway does not follow: "+
-				"set --policy-mode to the strictest one", c.GetNamespace(), c.GetName())
+				"set %s to the strictest one", c.GetNamespace(), c.GetName(), helmvalues.Name("policy-mode"))
 		}
 	}
 	return err

@@ -9,6 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"causeway/identity"
+	"causeway/internal/helmvalues"
 	"causeway/k8s/install/internal/chart"
 	"causeway/k8s/install/internal/podnetwork"
 	"causeway/k8s/install/options"
@@ -51,9 +52,11 @@ func (det Detector) PlanUnknownPods(ctx context.Context, o *options.Options, ski
 }
 
 func errUnknownPods(why string) error {
-	return fmt.Errorf("--encryption all would send plaintext to new pods, because %s: give the pods subnets of "+
-		"their own, and pass those as --pod-cidr with --exclusive-pod-cidrs, or use --encryption %s",
-		why, identity.EncryptInterCluster)
+	return fmt.Errorf("%s would send plaintext to new pods, because %s: give the pods subnets of their own, "+
+		"and pass those as %s with %s, or use %s",
+		helmvalues.Setting("encryption", "all"), why, helmvalues.Name("pod-cidr"),
+		helmvalues.Setting("exclusive-pod-cidrs", true),
+		helmvalues.Setting("encryption", identity.EncryptInterCluster))
 }
 
 // whyNotClosed returns evidence that the CIDRs do not hold all pods and nothing else, or "".

@@ -14,6 +14,7 @@ import (
 	"strings"
 	"time"
 
+	"causeway/internal/helmvalues"
 	"causeway/k8s/install/internal/naming"
 )
 
@@ -76,9 +77,9 @@ func (f Files) config() ([]byte, error) {
 		return nil, err
 	}
 	if len(others) == 0 {
-		return nil, fmt.Errorf("prepare node: %w in %s to chain to: "+
-			"wait for the primary CNI plugin, specify its directory with --cni-conf-dir, or install with --mode %s",
-			ErrNoNetwork, f.ConfDir, naming.ModeCNI)
+		return nil, fmt.Errorf("prepare node: %w in %s to chain to: wait for the primary CNI plugin, "+
+			"specify its directory with %s, or install with %s",
+			ErrNoNetwork, f.ConfDir, helmvalues.Name("cni-conf-dir"), helmvalues.Setting("mode", naming.ModeCNI))
 	}
 	own, err := readNetConfig(filepath.Join(f.ConfDir, configName))
 	if err != nil {

@@ -1,6 +1,7 @@
 package podstatus
 
 import (
+	"fmt"
 	"strings"
 	"time"
 
@@ -8,6 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
 	"causeway/internal/exitmarks"
+	"causeway/internal/helmvalues"
 	"causeway/k8s/install/internal/naming"
 )
 
@@ -37,7 +39,8 @@ func HopelessAgent(set *unstructured.Unstructured, pods []corev1.Pod, w Warnings
 				why = ContainerReason(&s)
 			}
 			if strings.Contains(why, exitmarks.Kernel) {
-				return p.Spec.NodeName + ": " + why + "; --agent-node-selector can exclude the node"
+				return fmt.Sprintf("%s: %s; %s can exclude the node",
+					p.Spec.NodeName, why, helmvalues.Name("agent-node-selector"))
 			}
 			_, invalid, _ := strings.Cut(why, naming.ConfigDir+"/agent.yaml: ")
 			// The agent completes its configuration from its Node, which may lag.

@@ -12,6 +12,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"causeway/internal/exitmarks"
+	"causeway/internal/helmvalues"
 	"causeway/k8s/install/internal/naming"
 )
 
@@ -99,8 +100,8 @@ func Reason(p *corev1.Pod, warning string) string {
 			return s.Name + ": " + why
 		}
 		if r := s.State.Running; r != nil && s.Name == naming.PrepareContainer && time.Since(r.StartedAt.Time) > slowPrepare {
-			return s.Name + ": still running; in chained mode it waits for the primary CNI plugin's configuration: " +
-				"check that plugin and --cni-conf-dir"
+			return fmt.Sprintf("%s: still running; in chained mode it waits for the primary CNI plugin's "+
+				"configuration: check that plugin and %s", s.Name, helmvalues.Name("cni-conf-dir"))
 		}
 		if s.State.Running != nil || s.State.Terminated != nil {
 			warning = "" // the warning is outdated
@@ -122,8 +123,8 @@ func ContainerReason(s *corev1.ContainerStatus) string {
 		}
 		return why
 	case w != nil && w.Reason == ReasonNeverPull:
-		return "the image " + s.Image + " is neither published nor on the node: " +
-			"push one with go tool task image, and set --image"
+		return fmt.Sprintf("the image %s is neither published nor on the node: push one with go tool task image, "+
+			"and set %s", s.Image, helmvalues.Name("image"))
 	case w != nil && w.Reason != "ContainerCreating" && w.Reason != "PodInitializing":
 		return strings.TrimSuffix(w.Reason+": "+Tail(w.Message), ": ") + remedyFor(w.Message)
 	}

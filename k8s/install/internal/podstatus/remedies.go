@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 
+	"causeway/internal/helmvalues"
 	"causeway/k8s/install/internal/naming"
 	"causeway/k8s/install/internal/nodefiles"
 )
@@ -14,19 +15,21 @@ func remedyFor(message string) string {
 	has := func(text string) bool { return strings.Contains(message, text) }
 	switch {
 	case has(`"` + naming.BinVolume + `"`):
-		return ": specify the container runtime's directory with --cni-bin-dir"
+		return fmt.Sprintf(": specify the container runtime's directory with %s", helmvalues.Name("cni-bin-dir"))
 	case has(`"` + naming.ConfVolume + `"`):
-		return ": specify the container runtime's directory with --cni-conf-dir"
+		return fmt.Sprintf(": specify the container runtime's directory with %s", helmvalues.Name("cni-conf-dir"))
 	case has("is not a shared mount"), has("is not a shared or slave mount"):
 		return `: run "mount --make-rshared /" on the node, now and at every boot; ` +
 			"for k3d, create the cluster with K3D_FIX_MOUNTS=1"
 	case has("NetworkPluginNotReady"):
-		return ": if this lasts, check that --cni-conf-dir is the container runtime's directory"
+		return fmt.Sprintf(": if this lasts, check that %s is the container runtime's directory",
+			helmvalues.Name("cni-conf-dir"))
 	case has("failed calling webhook"):
 		return ": exempt Causeway's namespace in the webhook's namespaceSelector, since its pods may be waiting for the agents"
 	}
 	if dir := SearchedBinDir(message); dir != "" {
-		return fmt.Sprintf(": set --cni-bin-dir to %s, where the container runtime looks for plugins", dir)
+		return fmt.Sprintf(": set %s to %s, where the container runtime looks for plugins",
+			helmvalues.Name("cni-bin-dir"), dir)
 	}
 	return ""
 }

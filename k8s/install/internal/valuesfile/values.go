@@ -8,7 +8,6 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"causeway/internal/helmvalues"
 	"causeway/internal/installopt"
 	"causeway/k8s/install/internal/jsontree"
 )
@@ -72,13 +71,13 @@ func (g Generator) chartDefault(o installopt.Option) string {
 	}
 }
 
-// yamlComment wraps a description, in which it replaces flags with values.
+// yamlComment wraps a description.
 func yamlComment(description string) (text string) {
 	if description == "" {
 		return ""
 	}
 	line := "#"
-	for word := range strings.FieldsSeq(helmvalues.Reword(description) + ".") {
+	for word := range strings.FieldsSeq(description + ".") {
 		if len(line)+len(word) >= 92 {
 			text = text + line + "\n"
 			line = "#"
