@@ -115,7 +115,7 @@ func (d *demo) startLoad(command []string) (stop func() (*LoadResult, error), er
 
 	return func() (*LoadResult, error) {
 		_ = cmd.Process.Signal(syscall.SIGTERM) // Wait reports an earlier exit
-		timer := time.AfterFunc(demoPatience, func() { _ = cmd.Process.Kill() })
+		timer := time.AfterFunc(demoTimeout, func() { _ = cmd.Process.Kill() })
 		defer timer.Stop()
 		exit := cmd.Wait() // failed calls also make this an error
 
@@ -139,7 +139,7 @@ func (d *demo) failOver(ctx context.Context) (times failoverTimes, err error) {
 	}
 
 	// Killing waits for every process to exit, which can outlast the failover.
-	limited, cancel := context.WithTimeout(ctx, demoPatience)
+	limited, cancel := context.WithTimeout(ctx, demoTimeout)
 	defer cancel()
 	g, watching := errgroup.WithContext(limited)
 	g.Go(func() (err error) {
@@ -179,14 +179,14 @@ func (d *demo) awaitRemoval(ctx context.Context) (time.Time, error) {
 
 // awaitRecovery waits until the proxy, which follows the datapath, fails no more calls.
 func (d *demo) awaitRecovery(ctx context.Context) error {
-	deadline := time.Now().Add(demoPatience)
+	deadline := time.Now().Add(demoTimeout)
 	for {
 		calls, err := d.callGRPC(ctx, demoCalls)
 		if err != nil || calls.Failed == 0 {
 			return err
 		}
 		if time.Now().After(deadline) {
-			return fmt.Errorf("calls still fail after %v: %s", demoPatience, responseCounts(calls.Errors))
+			return fmt.Errorf("calls still fail after %v: %s", demoTimeout, responseCounts(calls.Errors))
 		}
 	}
 }

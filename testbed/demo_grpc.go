@@ -20,8 +20,8 @@ const (
 	demoCalls = 200
 	// demoCallTimeout is long, so that a busy machine does not look like a failure.
 	demoCallTimeout = 10 * time.Second
-	// demoPatience limits the wait for the L7 proxy and for a failover.
-	demoPatience = time.Minute
+	// demoTimeout limits the wait for the L7 proxy and for a failover.
+	demoTimeout = time.Minute
 )
 
 // Values of DemoGRPC.Balancing.
@@ -58,7 +58,7 @@ func (d *demo) balancePerCall(ctx context.Context) (string, error) {
 	}
 
 	// The agent starts its proxy on demand, and balances connections until that listens.
-	deadline := time.Now().Add(demoPatience)
+	deadline := time.Now().Add(demoTimeout)
 	for {
 		calls, err := d.callGRPC(ctx, demoCalls)
 		if err != nil {

@@ -11,9 +11,13 @@ import (
 	"time"
 )
 
-// runTimeout is the timeout of one run on a busy machine, in addition to its
-// intended duration. Gigabyte transfers get more.
-const runTimeout, muchPatience = 3 * time.Minute, time.Hour
+const (
+	// runTimeout is the timeout of one run on a busy machine, in addition to its
+	// intended duration.
+	runTimeout = 3 * time.Minute
+	// slowRunTimeout replaces it for gigabyte transfers.
+	slowRunTimeout = time.Hour
+)
 
 // line is a row with one of its clients and one of its servers.
 type line struct {
@@ -74,7 +78,7 @@ func (l line) try(ctx context.Context, w way, o options) outcome {
 	defer os.RemoveAll(dir)
 	limit := runTimeout + o.long
 	if l.slow {
-		limit = muchPatience + o.long
+		limit = slowRunTimeout + o.long
 	}
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	s := &stage{ctx: ctx, dir: dir, programs: o.programs}

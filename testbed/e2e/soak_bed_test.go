@@ -298,7 +298,7 @@ func (s *soakBed) sh(place, script string) error {
 
 // retry repeats check until it succeeds. Unlike await, it does not end the test.
 func (s *soakBed) retry(check func(context.Context) error) error {
-	ctx, cancel := context.WithTimeout(s.Context(), soakPatience)
+	ctx, cancel := context.WithTimeout(s.Context(), soakTimeout)
 	defer cancel()
 	for backoff := newPollBackoff(); ; {
 		if err := check(ctx); err == nil || backoff.pause(ctx) != nil {

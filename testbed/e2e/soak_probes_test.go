@@ -31,7 +31,7 @@ type soakProbe struct {
 
 // verify sends the request once, and returns an error for the wrong outcome.
 func (p soakProbe) verify(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, soakPatience)
+	ctx, cancel := context.WithTimeout(ctx, soakTimeout)
 	defer cancel()
 	if !p.denied {
 		return p.try(ctx)

@@ -44,7 +44,7 @@ func (s *soakBed) rollOutOrders(broken bool) error {
 // awaitOrders sends requests that the proxy cannot retry, until a cluster serves them all.
 func (s *soakBed) awaitOrders(client *matrixPod, cluster string) error {
 	const inARow, mayFail = 20, 50
-	ctx, cancel := context.WithTimeout(s.Context(), soakPatience)
+	ctx, cancel := context.WithTimeout(s.Context(), soakTimeout)
 	defer cancel()
 
 	dial := s.toService(client, "orders", 80)

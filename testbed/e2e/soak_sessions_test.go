@@ -94,7 +94,7 @@ func (s *soakBed) keepSession(ctx context.Context, session soakSession, pace str
 	defer hangUp()
 	var exchange func() error
 	check := func() bool {
-		defer time.AfterFunc(soakPatience, hangUp).Stop()
+		defer time.AfterFunc(soakTimeout, hangUp).Stop()
 		return s.journal.check("session: "+session.protocol+", "+pace, session.path, func() (err error) {
 			if exchange == nil {
 				if exchange, err = session.open(connection); err != nil {

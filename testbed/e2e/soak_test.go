@@ -25,9 +25,9 @@ var (
 )
 
 const (
-	// soakPatience is when a slow operation counts as failed, and soakSlow when it
+	// soakTimeout is when a slow operation counts as failed, and soakSlow when it
 	// is logged.
-	soakPatience, soakSlow = 2 * time.Minute, 3 * time.Second
+	soakTimeout, soakSlow = 2 * time.Minute, 3 * time.Second
 	// soakPause is the mean time between events.
 	soakPause = 3 * time.Second
 )

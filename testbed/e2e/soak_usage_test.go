@@ -131,7 +131,7 @@ func (u *soakUsage) sampleEtcd(cluster string) error {
 		return err
 	}
 	defer client.CloseIdleConnections()
-	client.Timeout = soakPatience
+	client.Timeout = soakTimeout
 	response, err := client.Get(url + "/metrics")
 	if err != nil {
 		return err

@@ -19,12 +19,12 @@ import (
 	"causeway/testbed/internal/kubeadm/kubeadmtest"
 )
 
-// patience bounds each wait. It covers a slow machine, and Kubernetes' backoff
+// waitTimeout bounds each wait. It covers a slow machine, and Kubernetes' backoff
 // after an outage.
-const patience = 6 * time.Minute
+const waitTimeout = 6 * time.Minute
 
-// inTime is patience as a flag of kubectl.
-var inTime = "--timeout=" + patience.String()
+// inTime is waitTimeout as a flag of kubectl.
+var inTime = "--timeout=" + waitTimeout.String()
 
 // bed is a test's view of its clusters. Its helpers end the test on an error,
 // unless they return it.
@@ -59,7 +59,7 @@ func (b bed) must(err error) {
 // eventually repeats a check until it passes.
 func (b bed) eventually(what string, check func() error) {
 	b.t.Helper()
-	ctx, cancel := context.WithTimeout(b.t.Context(), patience)
+	ctx, cancel := context.WithTimeout(b.t.Context(), waitTimeout)
 	defer cancel()
 
 	began := time.Now()

@@ -255,7 +255,7 @@ func (r *run) findClusterset(ctx context.Context) error {
 		t.probe(0, probe.Probe{Kind: probe.Zone, Name: "dns-version.clusterset.local."})
 		trials = append(trials, t)
 	}
-	err := r.execute(ctx, r.Patience/10, trials)
+	err := r.execute(ctx, r.RetryTimeout/10, trials)
 	for _, t := range trials {
 		// A DNS server that fails says nothing about its zones, so the check runs.
 		if result := t.steps[0].result; !result.Inconclusive {

@@ -105,8 +105,8 @@ type Config struct {
 	Skip []string
 	// Keep leaves the pods running.
 	Keep bool
-	// Patience is how long a failing check is retried.
-	Patience time.Duration
+	// RetryTimeout is how long a failing check is retried.
+	RetryTimeout time.Duration
 	// Progress gets messages for people, and Result each result once it is
 	// known. They are not called concurrently.
 	Progress func(string)

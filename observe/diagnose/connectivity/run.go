@@ -128,7 +128,7 @@ func (s *site) pod(i int) Pod { return s.Pods[i] }
 // learn waits until a cluster's agent knows its peers' probe pods. A real address
 // is never tried on a guess: with overlapping CIDRs it belongs to another pod.
 func (r *run) learn(ctx context.Context, s *site, pairs []pair) error {
-	for until := time.Now().Add(r.Patience); ; {
+	for until := time.Now().Add(r.RetryTimeout); ; {
 		rows, err := s.Agent.Addresses(ctx)
 		if err != nil {
 			return err
@@ -239,7 +239,7 @@ func (r *run) checkPeering(ctx context.Context) (peered []pair, err error) {
 		peer, ok := p.peer()
 		return ok && peer.State != "connected"
 	}
-	for until := time.Now().Add(r.Patience); slices.ContainsFunc(all, unhealthy) && time.Now().Before(until); {
+	for until := time.Now().Add(r.RetryTimeout); slices.ContainsFunc(all, unhealthy) && time.Now().Before(until); {
 		if err := errors.Join(wait.SleepErr(ctx, time.Second), r.identify(ctx)); err != nil {
 			return nil, err
 		}

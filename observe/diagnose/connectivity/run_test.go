@@ -127,7 +127,7 @@ func (f *fake) Finish(ctx context.Context) ([]string, error) {
 }
 
 func runMesh(ctx context.Context, skip []string, mesh ...*fake) (Report, error) {
-	cfg := Config{Namespace: "test", Skip: skip, Patience: time.Minute, Progress: func(string) {}, Result: func(Result) {}}
+	cfg := Config{Namespace: "test", Skip: skip, RetryTimeout: time.Minute, Progress: func(string) {}, Result: func(Result) {}}
 	for _, f := range mesh {
 		f.mesh = mesh
 		cfg.Clusters = append(cfg.Clusters, Cluster{Context: "ctx-" + f.name, Agent: f, Probes: f})

@@ -69,7 +69,7 @@ func (t *trial) fromBoth(p probe.Probe) {
 }
 
 // execute runs the steps of the undecided trials, with one exec per pod.
-func (r *run) execute(ctx context.Context, patience time.Duration, trials []*trial) error {
+func (r *run) execute(ctx context.Context, retryTimeout time.Duration, trials []*trial) error {
 	type client struct {
 		*site
 		pod int
@@ -85,7 +85,7 @@ func (r *run) execute(ctx context.Context, patience time.Duration, trials []*tri
 	tasks, ctx := errgroup.WithContext(ctx)
 	for c, steps := range batches {
 		tasks.Go(func() error {
-			batch := probe.Batch{Patience: patience}
+			batch := probe.Batch{RetryTimeout: retryTimeout}
 			pod := c.site.pod(c.pod).Name
 			for _, s := range steps {
 				batch.Probes = append(batch.Probes, s.Probe)
@@ -108,7 +108,7 @@ func (r *run) execute(ctx context.Context, patience time.Duration, trials []*tri
 
 // attempt executes trials, and fails those with a failed step.
 func (r *run) attempt(ctx context.Context, trials []*trial) error {
-	if err := r.execute(ctx, r.Patience, trials); err != nil {
+	if err := r.execute(ctx, r.RetryTimeout, trials); err != nil {
 		return err
 	}
 	for _, t := range trials {

@@ -22,8 +22,8 @@ import (
 )
 
 const (
-	// patience bounds every wait.
-	patience = 2 * time.Minute
+	// waitTimeout bounds every wait.
+	waitTimeout = 2 * time.Minute
 	// changePause separates two changes, because all agents share this machine's CPUs.
 	changePause = 50 * time.Millisecond
 )
@@ -97,7 +97,7 @@ func newMesh(ctx context.Context, o options, dir string) (*mesh, error) {
 }
 
 func (m *mesh) storeConfig(c *cluster) etcd.Config {
-	return etcd.Config{Endpoints: []string{c.etcd.Client}, TLS: m.tls, RequestTimeout: patience}
+	return etcd.Config{Endpoints: []string{c.etcd.Client}, TLS: m.tls, RequestTimeout: waitTimeout}
 }
 
 func (m *mesh) close() {
@@ -154,8 +154,8 @@ func (m *mesh) pause(d time.Duration) error {
 
 func (m *mesh) await(what string, done func() bool) error {
 	for begun := time.Now(); !done(); {
-		if time.Since(begun) > patience {
-			return fmt.Errorf("not within %s: %s", patience, what)
+		if time.Since(begun) > waitTimeout {
+			return fmt.Errorf("not within %s: %s", waitTimeout, what)
 		}
 		if err := m.pause(5 * time.Millisecond); err != nil {
 			return err
@@ -228,7 +228,7 @@ func (m *mesh) propagate() (latencies []time.Duration, err error) {
 		if err := c.writer.Put(m.ctx, ch.key, identity.EncodeAddress(pod)); err != nil {
 			return nil, err
 		}
-		timeout := time.After(patience)
+		timeout := time.After(waitTimeout)
 		for n := range receivers {
 			select {
 			case latency := <-ch.arrived:

@@ -48,9 +48,9 @@ type Probe struct {
 // Batch is the input of a pod's client.
 type Batch struct {
 	Probes []Probe `json:"probes"`
-	// Patience is how long a failing probe is retried: changes take time to
+	// RetryTimeout is how long a failing probe is retried: changes take time to
 	// reach all nodes.
-	Patience time.Duration `json:"patience"`
+	RetryTimeout time.Duration `json:"patience"`
 }
 
 // Result is the outcome of a probe's last attempt.
@@ -80,7 +80,7 @@ type wrongSource struct{ error }
 // Run runs the probes concurrently, and returns their results in order.
 func (b Batch) Run(ctx context.Context) []Result {
 	results := make([]Result, len(b.Probes))
-	until := time.Now().Add(b.Patience)
+	until := time.Now().Add(b.RetryTimeout)
 	var all sync.WaitGroup
 	for i, p := range b.Probes {
 		all.Go(func() {
