@@ -11,9 +11,10 @@ import (
 	"path/filepath"
 	"strings"
 
-	"causeway/testbed/internal/host"
-
 	"github.com/vishvananda/netlink"
+
+	"causeway/internal/shell"
+	"causeway/testbed/internal/host"
 )
 
 // podInterface is the name that container runtimes give a pod's interface.
@@ -28,7 +29,7 @@ func (pn *podNetworking) installPlugin(c *ClusterState, n *NodeState, name strin
 func (pn *podNetworking) installCommand(c *ClusterState, n *NodeState, name string, argv ...string) error {
 	script := "#!/bin/sh\nexec"
 	for _, arg := range argv {
-		script += " '" + strings.ReplaceAll(arg, "'", `'\''`) + "'"
+		script += " " + shell.Quote(arg)
 	}
 	return writeFile(pn.kube().cni(c.Name, n.Name, "bin", name), []byte(script+"\n"), 0o700)
 }

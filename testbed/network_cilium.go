@@ -14,11 +14,12 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/vishvananda/netlink"
+
+	"causeway/internal/shell"
 	"causeway/k8s/install"
 	"causeway/testbed/internal/host"
 	"causeway/testbed/internal/plan"
-
-	"github.com/vishvananda/netlink"
 )
 
 const (
@@ -222,7 +223,6 @@ func (pn *podNetworking) prepareCiliumNode(c *ClusterState, n *NodeState) (confl
 	if err := os.MkdirAll(run, 0o700); err != nil {
 		return conflist{}, err
 	}
-	quote := func(s string) string { return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'" }
-	script := fmt.Sprintf(ciliumPlugin, quote(run), quote(filepath.Join(pn.binDir(), "cilium-cni")))
+	script := fmt.Sprintf(ciliumPlugin, shell.Quote(run), shell.Quote(filepath.Join(pn.binDir(), "cilium-cni")))
 	return conflist{}, writeFile(pn.kube().cni(c.Name, n.Name, "bin", "cilium-cni"), []byte(script), 0o700)
 }

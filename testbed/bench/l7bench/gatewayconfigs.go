@@ -1,17 +1,15 @@
 package main
 
 import (
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
 	"crypto/x509"
-	"encoding/pem"
 	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
 	"time"
+
+	"causeway/identity/pki"
 )
 
 // All three gateways have the same configuration. One listener has a wildcard
@@ -39,15 +37,10 @@ func writeGatewayConfigs(dir string, routes int) error {
 func hostOf(route int) string { return fmt.Sprintf("h%d.bench.test", route) }
 
 func certificate() (chain, key string, err error) {
-	private, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		return "", "", err
-	}
-	template := &x509.Certificate{DNSNames: []string{"*.bench.test"}, NotBefore: time.Now(), NotAfter: time.Now().Add(24 * time.Hour)}
-	public, err1 := x509.CreateCertificate(rand.Reader, template, template, private.Public(), private)
-	secret, err2 := x509.MarshalPKCS8PrivateKey(private)
-	return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: public})),
-		string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: secret})), errors.Join(err1, err2)
+	pair, err := pki.SelfSigned(&x509.Certificate{
+		DNSNames: []string{"*.bench.test"}, NotBefore: time.Now(), NotAfter: time.Now().Add(24 * time.Hour),
+	})
+	return string(pair.Cert), string(pair.Key), err
 }
 
 func haproxyGateway(dir string, routes int) string {
