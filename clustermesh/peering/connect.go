@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"causeway/clustermesh/peering/addressplan"
+	"causeway/clustermesh/peering/internal/connectlock"
 	"causeway/clustermesh/peering/internal/peernet"
 	"causeway/clustermesh/peering/internal/rpc"
 	"causeway/clustermesh/peering/peercheck"
@@ -81,11 +82,11 @@ type connector struct {
 func (n *connector) connect(
 	ctx context.Context, local *localCluster, t tokens.Token, o ConnectOptions, report func(Event),
 ) error {
-	lock, err := lockConnecting(ctx, local.Config)
+	lock, err := connectlock.Acquire(ctx, &local.Env)
 	if err != nil {
 		return err
 	}
-	defer lock.release(ctx)
+	defer lock.Release(ctx)
 	var reporting sync.Mutex
 	began := time.Now()
 	ordered := func(e Event) { // checks from both sides finish concurrently
@@ -195,7 +196,7 @@ type connect struct {
 	linkKey   records.LinkKey
 	// lock is nil in an introduction, which never merges. merging is true if preflight
 	// has found two meshes, and merge is set once they are locked.
-	lock    *connectLock
+	lock    *connectlock.Lock
 	merging bool
 	merge   *merge
 }

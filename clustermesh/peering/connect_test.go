@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"causeway/clustermesh/peering/castore"
+	"causeway/clustermesh/peering/internal/connectlock"
 	"causeway/clustermesh/peering/internal/rpc"
 	"causeway/clustermesh/peering/peercheck"
 	"causeway/clustermesh/peering/records"
@@ -239,7 +240,7 @@ func (c *cluster) wantEmpty() {
 	if len(entries) != 0 || len(c.readers()) != 0 {
 		c.t.Errorf("left in %s: %d records, users %q", c.Self.Cluster, len(entries), c.readers())
 	}
-	if _, err := c.Store.Get(c.t.Context(), connectingKey); !errors.Is(err, kvstore.ErrNotFound) {
+	if _, err := c.Store.Get(c.t.Context(), connectlock.Key); !errors.Is(err, kvstore.ErrNotFound) {
 		c.t.Errorf("%s is still connecting: %v", c.Self.Cluster, err)
 	}
 }
@@ -303,7 +304,7 @@ func TestOneConnectAtATime(t *testing.T) {
 	east.mustConnect(west)
 
 	// The lock of a connect that died is taken over.
-	must(t, east.Store.Put(t.Context(), connectingKey, records.Encode(lockOwner{"node2", time.Now().Add(-3 * time.Minute)})))
+	must(t, east.Store.Put(t.Context(), connectlock.Key, records.Encode(connectlock.Owner{Node: "node2", At: time.Now().Add(-3 * time.Minute)})))
 	_, err := east.connect(west.token(tokens.Options{}), ConnectOptions{})
 	wantError(t, err, "already connected")
 }

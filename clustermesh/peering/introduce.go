@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"causeway/clustermesh/internal/nodelink"
+	"causeway/clustermesh/peering/internal/connectlock"
 	"causeway/clustermesh/peering/internal/rpc"
 	"causeway/clustermesh/peering/preflight"
 	"causeway/clustermesh/peering/records"
@@ -55,7 +56,7 @@ func (c *connect) agreeOnIntroductions(offered bool) {
 }
 
 // connectPeers joins the introducer's peers.
-func (by *introduction) connectPeers(ctx context.Context, peers []preflight.KnownPeer, lock *connectLock) error {
+func (by *introduction) connectPeers(ctx context.Context, peers []preflight.KnownPeer, lock *connectlock.Lock) error {
 	var failed []string
 	var errs []error
 	for _, k := range peers {
@@ -64,7 +65,7 @@ func (by *introduction) connectPeers(ctx context.Context, peers []preflight.Know
 			(already && !here.Replaceable) {
 			continue
 		}
-		err := lock.refresh(ctx)
+		err := lock.Refresh(ctx)
 		if err == nil {
 			one, cancel := context.WithTimeout(ctx, meetTimeout) // which ends before the lock does
 			err = by.connectIntroduced(one, k)
@@ -84,7 +85,7 @@ func (by *introduction) connectPeers(ctx context.Context, peers []preflight.Know
 }
 
 // complete joins the peers of a connected cluster that an earlier connect has missed.
-func (by *introduction) complete(ctx context.Context, introducer string, missing []string, lock *connectLock) error {
+func (by *introduction) complete(ctx context.Context, introducer string, missing []string, lock *connectlock.Lock) error {
 	stored, found, err := by.records.Get(ctx, introducer)
 	if err != nil {
 		return err

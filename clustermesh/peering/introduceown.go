@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"causeway/clustermesh/internal/nodelink"
+	"causeway/clustermesh/peering/internal/connectlock"
 	"causeway/clustermesh/peering/internal/rpc"
 	"causeway/clustermesh/peering/preflight"
 	"causeway/clustermesh/peering/records"
@@ -29,7 +30,7 @@ type meetStream = grpc.ServerStreamingServer[rpc.MeetEvent]
 
 // meet runs connects on a peer's behalf, and sends their notices and results.
 func (h pathsServer) meet(
-	stream meetStream, connects int, run func(context.Context, *introduction, *connectLock) error,
+	stream meetStream, connects int, run func(context.Context, *introduction, *connectlock.Lock) error,
 ) error {
 	ctx, cancel := context.WithTimeout(stream.Context(), time.Duration(connects)*meetTimeout)
 	defer cancel()
@@ -45,11 +46,11 @@ func (h pathsServer) meet(
 	if err != nil {
 		return h.v.localFailure(err)
 	}
-	lock, err := lockConnecting(ctx, local.Config)
+	lock, err := connectlock.Acquire(ctx, &local.Env)
 	if err != nil {
 		return rpc.Reject(codes.Aborted, rpc.Refusal_UNKNOWN, "%s", err)
 	}
-	defer lock.release(ctx)
+	defer lock.Release(ctx)
 	var sending sync.Mutex
 	report := func(e Event) {
 		if e.Notice || e.Stage == StageDone {
@@ -72,7 +73,7 @@ func (h pathsServer) meet(
 
 // Meet connects to the cluster of a token.
 func (h pathsServer) Meet(req *rpc.MeetRequest, stream meetStream) error {
-	return h.meet(stream, 1, func(ctx context.Context, by *introduction, _ *connectLock) error {
+	return h.meet(stream, 1, func(ctx context.Context, by *introduction, _ *connectlock.Lock) error {
 		t, err := tokens.Parse(req.GetToken())
 		if err != nil {
 			return err
@@ -85,7 +86,7 @@ func (h pathsServer) Meet(req *rpc.MeetRequest, stream meetStream) error {
 // MeetPeers connects to the peers of a caller that has led its connect.
 func (h pathsServer) MeetPeers(req *rpc.MeetPeersRequest, stream meetStream) error {
 	connects := min(max(len(req.GetPeers()), 1), records.MaxPeers) // each renews the lock
-	return h.meet(stream, connects, func(ctx context.Context, by *introduction, lock *connectLock) error {
+	return h.meet(stream, connects, func(ctx context.Context, by *introduction, lock *connectlock.Lock) error {
 		var peers []preflight.KnownPeer
 		for _, m := range req.GetPeers()[:min(len(req.GetPeers()), records.MaxPeers)] {
 			k, err := preflight.ParseKnown(m)

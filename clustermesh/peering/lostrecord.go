@@ -6,6 +6,7 @@ import (
 
 	"google.golang.org/grpc/codes"
 
+	"causeway/clustermesh/peering/internal/connectlock"
 	"causeway/clustermesh/peering/internal/rpc"
 	"causeway/clustermesh/peering/peerstore"
 	"causeway/internal/intent"
@@ -16,7 +17,7 @@ import (
 func (v *server) checkLost(ctx context.Context, peer, user string) error {
 	isNew, err1 := v.records.Exists(ctx, peerstore.NewStoreKey)
 	restored, err2 := v.records.Exists(ctx, peerstore.RestoredKey)
-	connecting, err3 := v.records.Exists(ctx, connectingKey)
+	connecting, err3 := v.records.Exists(ctx, connectlock.Key)
 	s, err4 := v.records.Current(ctx, peer)
 	if err := errors.Join(err1, err2, err3, err4); err != nil {
 		return v.localFailure(err)

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"causeway/clustermesh/internal/nodelink"
+	"causeway/clustermesh/peering/internal/connectlock"
 	"causeway/clustermesh/peering/internal/mergeplan"
 	"causeway/clustermesh/peering/internal/rpc"
 	"causeway/clustermesh/peering/peerstore"
@@ -71,7 +72,7 @@ func (c *connect) prepareMerge(ctx context.Context) error {
 				return &ConflictError{Cluster: c.token.Cluster, Conflicts: all}
 			}
 			c.merge = &merge{plan, hold}
-			return c.lock.refresh(ctx)
+			return c.lock.Refresh(ctx)
 		}
 		if !told && isBusy(err) {
 			c.info(StageMerge, "waiting: %s", nodelink.Sanitize(err.Error()))
@@ -158,7 +159,7 @@ func (c *connect) joinMeshes(ctx context.Context) error {
 				follower, pending)
 		}
 	}
-	if err := c.lock.refresh(ctx); err != nil {
+	if err := c.lock.Refresh(ctx); err != nil {
 		return err
 	}
 	if len(c.merge.Pairs) > 0 {
@@ -199,7 +200,7 @@ func errUnreachable(c mergeplan.Member) error {
 
 // connectPairs tries each pair of a record once, and removes those that need no
 // further attempt. The caller holds lock.
-func (m *merger) connectPairs(ctx context.Context, key string, all mergeplan.Mesh, lock *connectLock, p progress) error {
+func (m *merger) connectPairs(ctx context.Context, key string, all mergeplan.Mesh, lock *connectlock.Lock, p progress) error {
 	r, _, found, err := m.load(ctx, key)
 	if !found {
 		return err
@@ -214,7 +215,7 @@ func (m *merger) connectPairs(ctx context.Context, key string, all mergeplan.Mes
 			Stage: StageMerge, Peer: r.Peer,
 			Text: fmt.Sprintf("connecting %s with %s (%d of %d)", next.From, next.To, i+1, len(r.Pairs)),
 		})
-		if err := lock.refresh(ctx); err != nil {
+		if err := lock.Refresh(ctx); err != nil {
 			return err
 		}
 		if err := m.connectPair(ctx, r.Peer, next, all, p); err != nil {

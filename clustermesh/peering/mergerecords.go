@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"causeway/clustermesh/internal/nodelink"
+	"causeway/clustermesh/peering/internal/connectlock"
 	"causeway/clustermesh/peering/internal/mergeplan"
 	"causeway/clustermesh/peering/internal/rpc"
 	"causeway/clustermesh/peering/records"
@@ -232,11 +233,11 @@ func (m *merger) resumePairs(ctx context.Context, key string, r mergeRecord, all
 	if len(r.Pairs) > 0 && !slices.ContainsFunc(r.Pairs, func(p mergeplan.Pair) bool { return blocks(all, r.Peer, p) == nil }) {
 		return blocks(all, r.Peer, r.Pairs[0])
 	}
-	lock, err := lockConnecting(ctx, m.Config)
+	lock, err := connectlock.Acquire(ctx, &m.Env)
 	if err != nil {
 		return busyError{err}
 	}
-	defer lock.release(ctx)
+	defer lock.Release(ctx)
 	return m.connectPairs(ctx, key, all, lock, progress{func(e Event) {
 		if e.Notice {
 			m.Log.Info(e.Text, "cluster", e.Peer)

@@ -17,6 +17,7 @@ import (
 	"causeway/clustermesh/internal/nodelink"
 	"causeway/clustermesh/peering/addressplan"
 	"causeway/clustermesh/peering/declaration"
+	"causeway/clustermesh/peering/internal/connectlock"
 	"causeway/clustermesh/peering/internal/rpc"
 	"causeway/clustermesh/peering/records"
 	"causeway/clustermesh/peering/tokens"
@@ -131,11 +132,11 @@ func (p pairingServer) Pair(req *rpc.PairRequest, stream grpc.ServerStreamingSer
 	}
 	// If this cluster joined another meanwhile, the caller would get outdated gossip
 	// keys. Two callers at once could pick the same ID.
-	lock, err := lockConnecting(ctx, &h.Config)
+	lock, err := connectlock.Acquire(ctx, &h.Env)
 	if err != nil {
 		return rpc.Reject(codes.Aborted, rpc.Refusal_UNKNOWN, "it is busy with another connect")
 	}
-	defer lock.release(ctx)
+	defer lock.Release(ctx)
 	local, err := h.agents.describe(ctx)
 	if err != nil {
 		return h.api.localFailure(err)
