@@ -17,6 +17,7 @@ import (
 
 	"causeway/clustermesh/internal/nodelink"
 	"causeway/clustermesh/peering/declaration"
+	"causeway/clustermesh/peering/internal/coalesce"
 	"causeway/clustermesh/peering/internal/rpc"
 	"causeway/clustermesh/peering/peerstore"
 	"causeway/clustermesh/peering/records"
@@ -64,7 +65,7 @@ type Holder struct {
 
 	cfg       HolderConfig
 	agents    *agentClient
-	coalescer coalescer
+	coalescer coalesce.Group
 	// rekeyPause equals the constant, except in tests.
 	rekeyPause time.Duration
 	// wake requests a round of upkeep.

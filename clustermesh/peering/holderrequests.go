@@ -9,7 +9,9 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
-	"sync"
+	"net"
+	"net/netip"
+	"slices"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -22,7 +24,6 @@ import (
 	"causeway/identity"
 	"causeway/identity/pki"
 	"causeway/internal/validate"
-	"causeway/internal/wait"
 	"causeway/kvstore"
 	"causeway/kvstore/etcd"
 )
@@ -41,7 +42,7 @@ func (h *Holder) holderMethods() rpc.LocalHandler {
 				return err
 			}
 			timeout := h.network.Timeout(cluster, joinTimeout, maintenanceTrips)
-			return h.coalescer.do(ctx, name+" "+cluster, timeout, func(ctx context.Context) error {
+			return h.coalescer.Do(ctx, name+" "+cluster, timeout, func(ctx context.Context) error {
 				return do(ctx, p.Peer)
 			})
 		})
@@ -77,44 +78,6 @@ func (h *Holder) holderMethods() rpc.LocalHandler {
 			return h.Keys.Repair(ctx, p.Name())
 		}),
 	}}
-}
-
-// minRunInterval is the minimum interval between the starts of two runs of one
-// request, because every node notices the same change.
-const minRunInterval = 500 * time.Millisecond
-
-// coalescer merges identical requests.
-type coalescer struct{ byKey sync.Map }
-
-type coalescedRun struct {
-	turn  chan struct{} // lock of capacity 1, held during a run
-	began time.Time
-	err   error
-}
-
-// do returns the result of a run of do that began after the call.
-func (h *coalescer) do(ctx context.Context, key string, timeout time.Duration, do func(context.Context) error) error {
-	requested := time.Now()
-	stored, _ := h.byKey.LoadOrStore(key, &coalescedRun{turn: make(chan struct{}, 1)})
-	last := stored.(*coalescedRun)
-	select {
-	case last.turn <- struct{}{}:
-		defer func() { <-last.turn }()
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-	if last.began.After(requested) {
-		return last.err
-	}
-	if !wait.Sleep(ctx, minRunInterval-time.Since(last.began)) {
-		return ctx.Err()
-	}
-	// A caller that hangs up must not fail the others.
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout)
-	defer cancel()
-	last.began = time.Now()
-	last.err = do(ctx)
-	return last.err
 }
 
 // settle is Settle with the CIDRs that the peer's etcd announces.
@@ -196,7 +159,7 @@ func (h *Holder) restoreCopy(ctx context.Context, p records.Peer) error {
 	if exists, err := h.records.Exists(ctx, records.PeerKey(p.Name())); err != nil {
 		return err
 	} else if exists {
-		return h.coalescer.do(ctx, methodRestore+" "+p.Name(), joinTimeout, func(ctx context.Context) error {
+		return h.coalescer.Do(ctx, methodRestore+" "+p.Name(), joinTimeout, func(ctx context.Context) error {
 			return h.records.RepairUser(ctx, p.Name())
 		})
 	}
@@ -238,4 +201,15 @@ func (h *Holder) signServer(ctx context.Context, c signCall, send func(any)) err
 		send(cert)
 	}
 	return err
+}
+
+// allowedHosts returns the hosts that a node at from may have in a certificate.
+// The cluster's CA also signs etcd's certificates, and a node must not pose as etcd.
+func allowedHosts(hosts []string, from net.Addr) []string {
+	source, _ := netip.ParseAddrPort(from.String())
+	return slices.DeleteFunc(slices.Clone(hosts), func(host string) bool {
+		ip, err := netip.ParseAddr(host)
+		return host != HubbleServerName && host != HubbleRelayNames &&
+			(err != nil || (!ip.IsLoopback() && ip.Unmap() != source.Addr().Unmap()))
+	})
 }

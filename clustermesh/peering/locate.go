@@ -49,7 +49,7 @@ func (v *server) Locate(ctx context.Context, req *rpc.LocateRequest) (*rpc.Locat
 	if p.Transit != nil && len(hostport.Except(req.GetTransit(), p.Transit.Addresses)) > 0 {
 		relocate := func(ctx context.Context) error { return v.locator.relocate(ctx, p.Name(), &rpc.LocateRequest{}, nil) }
 		timeout := v.network.Timeout(p.Name(), joinTimeout, maintenanceTrips)
-		if err := v.coalescer.do(ctx, "moved "+p.Name(), timeout, relocate); err != nil {
+		if err := v.coalescer.Do(ctx, "moved "+p.Name(), timeout, relocate); err != nil {
 			return nil, rpc.Reject(codes.Unavailable, rpc.Refusal_UNKNOWN, "it could not query the new transit addresses: %s",
 				nodelink.Sanitize(err.Error()))
 		}
@@ -76,7 +76,7 @@ func (v *server) followMove(ctx context.Context, p records.Peer, announced []str
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	go func() { // The coalescer runs one per peer, with a timeout.
 		defer cancel()
-		_ = v.coalescer.do(ctx, "moved "+p.Name(), v.network.Timeout(p.Name(), joinTimeout, maintenanceTrips), relocate)
+		_ = v.coalescer.Do(ctx, "moved "+p.Name(), v.network.Timeout(p.Name(), joinTimeout, maintenanceTrips), relocate)
 	}()
 	<-ctx.Done()
 }

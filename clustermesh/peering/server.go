@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"causeway/clustermesh/internal/nodelink"
+	"causeway/clustermesh/peering/internal/coalesce"
 	"causeway/clustermesh/peering/internal/peernet"
 	"causeway/clustermesh/peering/internal/rpc"
 	"causeway/clustermesh/peering/peercheck"
@@ -42,7 +43,7 @@ type server struct {
 	paths     *pathChanger
 
 	pending   pendingCSRs
-	coalescer coalescer
+	coalescer coalesce.Group
 	verifying chan struct{} // semaphore
 }
 

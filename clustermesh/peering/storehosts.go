@@ -6,7 +6,6 @@ import (
 	"crypto/x509"
 	"fmt"
 	"net"
-	"net/netip"
 	"slices"
 	"strings"
 	"sync"
@@ -24,16 +23,6 @@ import (
 
 // The cluster's CA signs both etcd's certificates and those of the servers on
 // nodes. These rules keep a node from posing as etcd.
-
-// allowedHosts returns the hosts that a node at from may have in a certificate.
-func allowedHosts(hosts []string, from net.Addr) []string {
-	source, _ := netip.ParseAddrPort(from.String())
-	return slices.DeleteFunc(slices.Clone(hosts), func(host string) bool {
-		ip, err := netip.ParseAddr(host)
-		return host != HubbleServerName && host != HubbleRelayNames &&
-			(err != nil || (!ip.IsLoopback() && ip.Unmap() != source.Addr().Unmap()))
-	})
-}
 
 // storeHosts finds and caches the hosts that etcd's certificates cover.
 type storeHosts struct {
