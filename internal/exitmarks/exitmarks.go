@@ -1,6 +1,7 @@
 // Package exitmarks has the phrases by which the installer recognizes why an agent does not
-// run. They pass through the kubelet's Events and container statuses, which carry only
-// text, so they serve as codes. The agents may be of another version: do not reword them.
+// run, and whether a node is clean. They pass through the kubelet's Events and container
+// statuses, which carry only text, so they serve as codes. The pods may be of another
+// version: do not reword them.
 package exitmarks
 
 const (
@@ -10,4 +11,6 @@ const (
 	Kernel = "platforms.md#kernels"
 	// Node starts every error about the agent's Node, which may only be lagging.
 	Node = "kubernetes: node "
+	// Cleaned starts the last message of an uninstall's pod that has removed the datapath.
+	Cleaned = "cleaned"
 )

@@ -24,10 +24,10 @@ func (c *apiClient) supported(ctx context.Context, all []kube.Entry, report func
 	if !c.OlderThan(ctx, naming.AdmissionSince) {
 		return all
 	}
-	report(progress.Step{Object: "ValidatingAdmissionPolicy " + ReaderName, Did: progress.Left, Text: fmt.Sprintf(
-		"warning: not installed, as it requires Kubernetes %s; "+
+	report(progress.LeftWithWarning("ValidatingAdmissionPolicy "+ReaderName, fmt.Sprintf(
+		"not installed, as it requires Kubernetes %s; "+
 			"without it, users with the ClusterRole %s can disrupt each other and fill the cluster's etcd, "+
 			"and agents cannot remove a node pool's startup taint or the condition NetworkUnavailable",
-		naming.AdmissionSince, ReaderName)})
+		naming.AdmissionSince, ReaderName)))
 	return slices.DeleteFunc(all, isAdmission)
 }

@@ -16,6 +16,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 
+	"causeway/internal/exitmarks"
 	"causeway/internal/wait"
 	"causeway/k8s"
 	"causeway/k8s/boot"
@@ -324,7 +325,7 @@ func (nc *nodeCleaner) finish(ctx context.Context) error {
 	remains := map[string][]string{}
 	for _, pod := range p.done {
 		text := strings.TrimSpace(pod.Status.InitContainerStatuses[undoSteps-1].State.Terminated.Message)
-		nc.complete = nc.complete && (text == "" || strings.HasPrefix(text, "cleaned"))
+		nc.complete = nc.complete && (text == "" || strings.HasPrefix(text, exitmarks.Cleaned))
 		remains[text] = append(remains[text], pod.Spec.NodeName)
 	}
 	for _, text := range slices.Sorted(maps.Keys(remains)) {
@@ -345,7 +346,7 @@ func (nc *nodeCleaner) finish(ctx context.Context) error {
 		nc.warn(ctx, nodeOf(&p.pending[i]), cause)
 	}
 	if p.missing > 0 {
-		nc.report(progress.Step{Object: "nodes", Did: progress.Left, Text: "warning: not all are cleaned: " + cause})
+		nc.report(progress.LeftWithWarning("nodes", "not all are cleaned: "+cause))
 	}
 	return nc.stop(ctx)
 }
@@ -355,7 +356,7 @@ func (nc *nodeCleaner) finish(ctx context.Context) error {
 func (nc *nodeCleaner) warn(ctx context.Context, node, cause string) {
 	text := fmt.Sprintf("not cleaned (%s): Causeway's CNI configuration and datapath remain, and new pods may not "+
 		"start there: replace the node, or run clustermesh uninstall when it works again", cause)
-	nc.report(progress.Step{Object: "node " + node, Did: progress.Left, Text: "warning: " + text})
+	nc.report(progress.LeftWithWarning("node "+node, text))
 	now := metav1.Now()
 	_, _ = kube.Create(ctx, nc.api, &corev1.Event{ // The report has it too.
 		GenerateName: "causeway-uninstall.", Namespace: metav1.NamespaceDefault,
@@ -379,7 +380,7 @@ func (nc *nodeCleaner) stop(ctx context.Context) error {
 	defer cancel()
 	err := nc.api.delete(ctx, nc.set, nc.report)
 	if err != nil && ctx.Err() != nil {
-		nc.report(progress.Step{Object: nc.set.String(), Did: progress.Left, Text: "warning: its pods are still terminating"})
+		nc.report(progress.LeftWithWarning(nc.set.String(), "its pods are still terminating"))
 		return nil
 	}
 	return err
@@ -427,7 +428,7 @@ func (nc *nodeCleaner) removeTaints(ctx context.Context) error {
 			case apierrors.IsConflict(err):
 				again = true
 			case err != nil:
-				nc.report(progress.Step{Object: "node " + nodes[i].Name, Did: progress.Left, Text: "warning: " + err.Error()})
+				nc.report(progress.LeftWithWarning("node "+nodes[i].Name, err.Error()))
 			case len(removed) > 0:
 				untainted = append(untainted, nodes[i].Name)
 			}

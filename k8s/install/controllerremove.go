@@ -142,7 +142,7 @@ func jobProgress(job *unstructured.Unstructured) (text string, done bool, err er
 func (c *Cluster) uninstallController(ctx context.Context, o options.Options, report func(progress.Step)) error {
 	err := c.cleanUp(ctx, o, report)
 	if errors.Is(err, errCleanup) {
-		report(progress.Step{Object: "routes", Did: progress.Left, Text: "warning: " + err.Error()})
+		report(progress.LeftWithWarning("routes", err.Error()))
 	} else if err != nil {
 		return err
 	}

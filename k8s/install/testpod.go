@@ -184,6 +184,6 @@ func (t podTest) delete(ctx context.Context, pod *corev1.Pod) {
 	err := t.api.Core.Delete().Namespace(pod.Namespace).Resource("pods").Name(pod.Name).
 		Body(metav1.NewDeleteOptions(0)).Do(ctx).Error()
 	if err != nil && !apierrors.IsNotFound(err) {
-		t.report(progress.Step{Object: "Pod " + pod.Namespace + "/" + pod.Name, Did: progress.Left, Text: "warning: " + err.Error()})
+		t.report(progress.LeftWithWarning("Pod "+pod.Namespace+"/"+pod.Name, err.Error()))
 	}
 }

@@ -6,7 +6,6 @@ import (
 	"net/netip"
 	"reflect"
 	"slices"
-	"strings"
 
 	"causeway/internal/helmvalues"
 	"causeway/internal/installopt"
@@ -107,7 +106,6 @@ type Ports struct {
 type PortOption struct {
 	// Value is its name below "ports" in the chart, and Flag that of its flag.
 	Value, Flag string
-	Purpose     string
 	Default     uint16
 	Port        *uint16
 	udp         bool // in addition to TCP
@@ -120,8 +118,7 @@ func (p *Ports) Options() (all []PortOption) {
 		if port, ok := installopt.FieldAt(p, name).Addr().Interface().(*uint16); ok {
 			o := installopt.ByValue("ports." + name)
 			number := uint16(o.Default.(int))
-			purpose := strings.TrimPrefix(o.Usage, "`PORT` for ")
-			all = append(all, PortOption{name, o.Flag, purpose, number, port, ports.Lookup(number).UDP()})
+			all = append(all, PortOption{name, o.Flag, number, port, ports.Lookup(number).UDP()})
 		}
 	}
 	return all

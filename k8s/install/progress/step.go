@@ -20,6 +20,13 @@ type Step struct {
 	Did    string `json:"did"`
 	// Text holds optional details.
 	Text string `json:"text,omitempty"`
+	// Warns is true if Text is a warning.
+	Warns bool `json:"-"`
+}
+
+// LeftWithWarning returns the step for an object that is not as the user has asked.
+func LeftWithWarning(object, warning string) Step {
+	return Step{Object: object, Did: Left, Text: "warning: " + warning, Warns: true}
 }
 
 // Outcomes of the steps that describe the cluster instead of an object.

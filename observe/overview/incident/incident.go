@@ -36,6 +36,8 @@ type Cause struct {
 	Since time.Time `json:"since,omitzero"`
 	// Degraded is true if it does not affect [api.Status.OK].
 	Degraded bool `json:"degraded,omitempty"`
+	// LostCluster names the cluster that gossip has found unreachable, if that is the fault.
+	LostCluster string `json:"-"`
 	// Consequences are the reported problems that it explains.
 	Consequences []api.Problem `json:"consequences,omitempty"`
 	// Next has the arguments of the clustermesh command to run next.

@@ -119,6 +119,10 @@ func (t *triage) lostPeer(p *api.Peer) {
 		ID: problem.Peer, Title: p.Name + " is unreachable", Since: cmp.Or(p.StateSince, path.Since, reach.Since),
 		Detail: path.Cause, Consequences: consequences, Next: []string{"troubleshoot", p.Name},
 	}
+	if reach.State == identity.Unreachable {
+		cause.LostCluster = p.Name
+	}
+
 	switch {
 	case reach.State != identity.Unreachable:
 		cause.Title += " from this node"

@@ -16,6 +16,9 @@ import (
 type Console struct {
 	In       io.Reader
 	Out, Err io.Writer
+	// Warnings, if set, gets a copy of each line that is a warning. A command that
+	// runs another one uses it to show only those.
+	Warnings io.Writer
 	// Terminal, TerminalIn and TerminalErr are true if Out, In and Err are
 	// terminals. Hints are written to Err only if it is one.
 	Terminal, TerminalIn, TerminalErr bool
@@ -77,6 +80,20 @@ func (con *Console) Printer() *render.Printer {
 		p.Width = con.Width()
 	}
 	return p
+}
+
+// Warnf writes a warning to Err, as a line.
+func (con *Console) Warnf(format string, args ...any) {
+	line := "warning: " + fmt.Sprintf(format, args...) + "\n"
+	fmt.Fprint(con.Err, line)
+	con.CopyWarning(line)
+}
+
+// CopyWarning passes on a line that is a warning, and that the caller has printed itself.
+func (con *Console) CopyWarning(line string) {
+	if con.Warnings != nil {
+		fmt.Fprint(con.Warnings, line)
+	}
 }
 
 // Confirm prompts for confirmation, and fails without a terminal.

@@ -80,7 +80,7 @@ func (e *Env) WarnOfIgnoredContext(inner func(*cobra.Command, []string) error) f
 		}
 
 		if current := e.currentContext(cmd); current != named {
-			fmt.Fprintf(e.Err, "warning: %s ignores $%s, and uses the current context, %s\n",
+			e.Warnf("%s ignores $%s, and uses the current context, %s",
 				cmd.Name(), ContextEnv, render.Printable(current))
 		}
 		return inner(cmd, args)

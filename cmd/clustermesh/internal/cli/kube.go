@@ -3,15 +3,14 @@ package cli
 import (
 	"cmp"
 	"context"
-	"fmt"
+
+	"github.com/spf13/cobra"
 
 	"causeway/cmd/clustermesh/internal/render"
 	"causeway/k8s"
 	"causeway/k8s/install"
 	"causeway/k8s/remote"
 	"causeway/observe/api"
-
-	"github.com/spf13/cobra"
 )
 
 // KubeFlags select a Kubernetes cluster.
@@ -62,7 +61,7 @@ const KubeconfigUsage = "kubeconfig `FILE` (default: $KUBECONFIG or ~/.kube/conf
 func (con *Console) WarnAboutPolicies(ctx context.Context, k KubeFlags) {
 	if c, err := k.Open(); err == nil {
 		if warning := c.PolicyWarning(ctx); warning != "" {
-			fmt.Fprintf(con.Err, "warning: in %s %s\n", render.Printable(cmp.Or(k.Context, "this cluster")),
+			con.Warnf("in %s %s", render.Printable(cmp.Or(k.Context, "this cluster")),
 				render.Printable(warning))
 		}
 	}

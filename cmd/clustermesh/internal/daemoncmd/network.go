@@ -71,7 +71,7 @@ policies select them. Needs root, and a running agent without Kubernetes.`,
 			}
 			fmt.Fprintf(e.Out, "wrote %s; start containers with --network %s\n", file, network.Name)
 			if !state.DNS {
-				fmt.Fprintln(e.Err, "warning: they get no Service names until you set hostDNS.enabled in the agent's configuration")
+				e.Warnf("they get no Service names until you set hostDNS.enabled in the agent's configuration")
 			}
 			return nil
 		},

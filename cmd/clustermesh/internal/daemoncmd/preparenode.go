@@ -16,6 +16,7 @@ import (
 	"causeway/agent"
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/datapath"
+	"causeway/internal/exitmarks"
 	"causeway/internal/wait"
 	"causeway/k8s/cni"
 	"causeway/k8s/install"
@@ -189,6 +190,6 @@ func cleanNode(f install.NodeFiles, ifOther, dataPath bool) (remains string, err
 	if kept, err := install.RemovePlugin(f, os.Getenv(install.EnvRuntime)); !kept || err != nil {
 		return "", err
 	}
-	return "cleaned, except for " + filepath.Join(f.BinDir, cni.Name) +
+	return exitmarks.Cleaned + ", except for " + filepath.Join(f.BinDir, cni.Name) +
 		", which the container runtime may call when it deletes older pods", nil
 }

@@ -2,16 +2,15 @@ package flowcmd
 
 import (
 	"context"
-	"fmt"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/spf13/cobra"
+
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/render"
 	"causeway/observe/api"
-
-	"github.com/spf13/cobra"
 )
 
 // clusterFlags are the filters that take a cluster's name.
@@ -49,7 +48,7 @@ func warnOfUnknownClusters(ctx context.Context, e *cli.Env, c *api.Client, names
 	}
 	for _, name := range names {
 		if !slices.Contains(known, name) {
-			fmt.Fprintf(e.Err, "warning: there is no cluster %q: the mesh has %s\n",
+			e.Warnf("there is no cluster %q: the mesh has %s",
 				name, render.Printable(strings.Join(known, ", ")))
 		}
 	}

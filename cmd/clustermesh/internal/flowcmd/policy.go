@@ -124,7 +124,7 @@ func (p *policyChange) finish(ctx context.Context, e *cli.Env, c *api.Client, re
 	case len(why) == 0:
 		return nil
 	}
-	fmt.Fprintf(e.Err, "warning: the change may not be enforced yet: %s; run clustermesh policy status --wait\n",
+	e.Warnf("the change may not be enforced yet: %s; run clustermesh policy status --wait",
 		render.Printable(strings.Join(why, "; ")))
 	return nil
 }

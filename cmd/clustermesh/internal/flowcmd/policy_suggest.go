@@ -132,7 +132,7 @@ func suggestPolicies(e *cli.Env, cmd *cobra.Command, o *suggestOptions) error {
 	}
 	fmt.Fprintln(e.Err, s.Summary)
 	for _, text := range s.Warnings {
-		fmt.Fprintln(e.Err, "warning:", text)
+		e.Warnf("%s", text)
 	}
 	return nil
 }
@@ -190,7 +190,7 @@ func collectLiveFlows(e *cli.Env, cmd *cobra.Command, o *suggestOptions) (*sugge
 	o.Cluster, _, _ = strings.Cut(nodes[0].Node, "/")
 	// A user who may read flows may lack the permission for this.
 	if o.ClusterIPs, err = clusterIPsOf(ctx, c, o.Cluster); err != nil {
-		fmt.Fprintln(e.Err, "warning: in chained mode, cluster IPs may appear as external:", render.Printable(err.Error()))
+		e.Warnf("in chained mode, cluster IPs may appear as external: %s", render.Printable(err.Error()))
 	}
 	if o.duration > 0 && e.TerminalErr {
 		fmt.Fprintf(e.Err, "Watching flows for %s. Press Ctrl-C to finish early.\n", o.duration)

@@ -80,8 +80,8 @@ Upgrading an agent does not require a drain.`,
 			}
 			fmt.Fprintf(e.Out, "%d backends on this node are %s; %d nodes acknowledged in %.2fs, and gossip will update the rest\n", r.Backends, done, r.Told, time.Since(began).Seconds())
 			if node, _ := cmd.Flags().GetString("node"); e.Context != "" && node == "" {
-				fmt.Fprintf(e.Err, "warning: this was an arbitrary node of %s: find drained nodes with clustermesh members, "+
-					"and choose one with --node\n", render.Printable(e.Context))
+				e.Warnf("this was an arbitrary node of %s: find drained nodes with clustermesh members, "+
+					"and choose one with --node", render.Printable(e.Context))
 			}
 			if !undo {
 				fmt.Fprintln(e.Out, "existing connections are kept; to undrain the node, run: clustermesh drain --undo"+e.AgentFlags(cmd))
@@ -108,11 +108,11 @@ func printClusterDrain(e *cli.Env, r *api.ClusterDrainResult, agentFlags string)
 		fmt.Fprintf(e.Out, "cluster %s %s: new connections to %d of its %d global Services go to other clusters\n", name, state, r.Services-len(r.Remaining), r.Services)
 		fmt.Fprintf(e.Out, "existing connections are kept; to undrain the cluster, run: clustermesh drain --undo --cluster %s%s\n", name, agentFlags)
 		if len(r.Remaining) > 0 {
-			fmt.Fprintf(e.Err, "warning: %s keeps serving Services that have no ready backend elsewhere: %s\n", name, render.Printable(strings.Join(r.Remaining, ", ")))
+			e.Warnf("%s keeps serving Services that have no ready backend elsewhere: %s", name, render.Printable(strings.Join(r.Remaining, ", ")))
 		}
 		if len(r.Mirrored) > 0 {
-			fmt.Fprintf(e.Err, "warning: ingress controllers in %s that read the EndpointSlices of %s keep using local pods too: "+
-				"point them at the cluster IP (docs/use/ingress-controllers.md), or scale the pods down\n",
+			e.Warnf("ingress controllers in %s that read the EndpointSlices of %s keep using local pods too: "+
+				"point them at the cluster IP (docs/use/ingress-controllers.md), or scale the pods down",
 				name, render.Printable(strings.Join(r.Mirrored, ", ")))
 		}
 	case r.Changed:
@@ -121,6 +121,6 @@ func printClusterDrain(e *cli.Env, r *api.ClusterDrainResult, agentFlags string)
 		fmt.Fprintf(e.Out, "cluster %s is not drained\n", name)
 	}
 	for _, peer := range r.UnreachablePeers {
-		fmt.Fprintf(e.Err, "warning: peer %s is not connected, so it may apply this only after it reconnects\n", render.Printable(peer))
+		e.Warnf("peer %s is not connected, so it may apply this only after it reconnects", render.Printable(peer))
 	}
 }

@@ -2,10 +2,11 @@ package inspectcmd
 
 import (
 	"context"
-	"fmt"
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/spf13/cobra"
 
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/render"
@@ -13,8 +14,6 @@ import (
 	"causeway/lb"
 	"causeway/observe/api"
 	"causeway/observe/flow"
-
-	"github.com/spf13/cobra"
 )
 
 const (
@@ -269,12 +268,12 @@ func (v *eventsView) warn(missing []flow.NodeState) {
 		}
 		named++
 		if named <= most {
-			fmt.Fprintf(v.Err, "warning: no events from %s: %s\n",
+			v.Warnf("no events from %s: %s",
 				render.Printable(strings.TrimSuffix(source.Node, "/")), render.Printable(source.Error))
 		}
 	}
 	if named > most {
-		fmt.Fprintf(v.Err, "warning: no events from %d more nodes or clusters\n", named-most)
+		v.Warnf("no events from %d more nodes or clusters", named-most)
 	}
 	v.missing = missing
 }
@@ -316,7 +315,7 @@ func (v *eventsView) follow(ctx context.Context, q api.HistoryQuery, fetch func(
 		history, err := fetch(q)
 		if err != nil {
 			if !failing && ctx.Err() == nil {
-				fmt.Fprintf(v.Err, "warning: %s; trying again\n", render.Printable(err.Error()))
+				v.Warnf("%s; trying again", render.Printable(err.Error()))
 			}
 			failing = true
 			continue

@@ -5,7 +5,6 @@ import (
 	"strings"
 
 	"causeway/cmd/clustermesh/internal/render"
-	"causeway/internal/problem"
 	"causeway/observe/api"
 	"causeway/observe/overview"
 	"causeway/observe/overview/incident"
@@ -52,7 +51,7 @@ func incidentOf(views []overview.View) (in meshIncident) {
 	for _, v := range views {
 		// The context of a cluster that is known to be lost adds nothing, if it has its name.
 		explained := slices.ContainsFunc(in.causes, func(c reportedCause) bool {
-			return c.ID == problem.Peer && slices.Contains(c.Next, v.From) && strings.HasSuffix(c.Title, "unreachable")
+			return c.LostCluster != "" && c.LostCluster == v.From
 		})
 		if v.Err != nil && !explained {
 			in.causes = append(in.causes, reportedCause{incident.Cause{Title: v.Err.Error()}, []string{v.From}})

@@ -254,7 +254,7 @@ func (ins installer) reportImage(i *installFlags, image string, chosen bool) {
 	case i.installed.Image != image:
 		fmt.Fprintf(ins.Err, "image: %s → %s\n", render.Printable(i.installed.Image), render.Printable(image))
 	case own != image && !chosen:
-		fmt.Fprintf(ins.Err, "warning: the image stays %s, which may not support this CLI's options; to upgrade it too, add --image %s\n",
+		ins.Warnf("the image stays %s, which may not support this CLI's options; to upgrade it too, add --image %s",
 			render.Printable(image), render.Printable(own))
 	}
 }
@@ -328,7 +328,12 @@ func (ins installer) reportSteps(f render.Format, dry bool) func(progress.Step) 
 		if dry {
 			did = cmp.Or(dryRunActions[did], did)
 		}
-		p.Printf("%s  %s%s\n", p.Paint(color, render.Pad(did, width)), render.Printable(s.Object), text)
+
+		line := fmt.Sprintf("%s  %s%s\n", p.Paint(color, render.Pad(did, width)), render.Printable(s.Object), text)
+		p.Printf("%s", line)
+		if s.Warns {
+			ins.CopyWarning(line)
+		}
 	}
 }
 

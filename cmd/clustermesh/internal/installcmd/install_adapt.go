@@ -26,7 +26,7 @@ func (ins installer) plan(cmd *cobra.Command, i *installFlags, c *install.Cluste
 		fmt.Fprintln(ins.Err, render.Printable(line))
 	}
 	for _, warning := range found.Warnings {
-		fmt.Fprintln(ins.Err, "warning:", render.Printable(warning))
+		ins.Warnf("%s", render.Printable(warning))
 	}
 	return err
 }

@@ -121,7 +121,7 @@ func (ins installer) rollBack(ctx context.Context, r *rollbackFlags) error {
 	case len(plan.Losses) > 0 && !r.force:
 		return errors.New("nothing was changed: apply the fixes above, or accept the losses with --force")
 	case noTarget != nil && r.dry: // A tool such as Argo CD may do the rest.
-		fmt.Fprintln(ins.Err, "warning:", cli.CleanError(noTarget.Error()))
+		ins.Warnf("%s", cli.CleanError(noTarget.Error()))
 		return nil
 	case noTarget != nil:
 		return noTarget

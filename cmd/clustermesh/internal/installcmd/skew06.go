@@ -2,7 +2,6 @@ package installcmd
 
 import (
 	"context"
-	"fmt"
 
 	"causeway/cmd/clustermesh/internal/render"
 	"causeway/internal/version"
@@ -24,11 +23,11 @@ func (ins installer) reportClosures(ctx context.Context, c *install.Cluster, i *
 
 	lines, err := c.Closures(ctx, o, mesh)
 	for _, line := range lines {
-		fmt.Fprintf(ins.Err, "warning: with %s, %s\n", version.Number, render.Printable(line))
+		ins.Warnf("with %s, %s", version.Number, render.Printable(line))
 	}
 	for _, err := range []error{meshErr, tokensErr, err} {
 		if err != nil {
-			fmt.Fprintln(ins.Err, "warning: the upgrade may close more than is listed:", render.Printable(err.Error()))
+			ins.Warnf("the upgrade may close more than is listed: %s", render.Printable(err.Error()))
 		}
 	}
 

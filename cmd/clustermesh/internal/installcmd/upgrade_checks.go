@@ -3,7 +3,6 @@ package installcmd
 import (
 	"context"
 	"errors"
-	"fmt"
 	"time"
 
 	"causeway/cmd/clustermesh/internal/render"
@@ -45,7 +44,7 @@ func (i *installFlags) checkVersion(ctx context.Context, c *install.Cluster) err
 func (ins installer) checkImage(ctx context.Context, c *install.Cluster, i *installFlags, o options.Options) (string, error) {
 	check, err := c.CheckUpgradeImage(ctx, i.installed, o, min(i.timeout, imagePatience), ins.reportSteps(i.f, false))
 	if check.Warning != "" {
-		fmt.Fprintln(ins.Err, "warning:", render.Printable(check.Warning))
+		ins.Warnf("%s", render.Printable(check.Warning))
 	}
 	return check.Version, err
 }

@@ -78,7 +78,7 @@ func (cn connector) printPeerings(ctx context.Context, m manifestFlags, k kubeCo
 		}
 	}
 	if err == nil {
-		fmt.Fprintln(cn.Err, "warning: the Secrets let a cluster join the mesh; encrypt them before you commit them")
+		cn.Warnf("the Secrets let a cluster join the mesh; encrypt them before you commit them")
 	}
 	return err
 }

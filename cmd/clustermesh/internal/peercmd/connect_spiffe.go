@@ -3,7 +3,6 @@ package peercmd
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"slices"
 	"time"
 
@@ -25,7 +24,7 @@ func (cn connector) warnOfTrustDomain(ctx context.Context, c *api.Client, peer s
 			return
 		}
 		if why := cmp.Or(w.RejectedBundles[peer], rejectedBundleOf06(w.Problems, peer)); why != "" {
-			fmt.Fprintf(cn.Err, "warning: in trust domain %s, %s\n", render.Printable(w.TrustDomain), render.Printable(why))
+			cn.Warnf("in trust domain %s, %s", render.Printable(w.TrustDomain), render.Printable(why))
 			return
 		}
 	}

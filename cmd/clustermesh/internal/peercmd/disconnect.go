@@ -77,7 +77,7 @@ func namePeers(ctx context.Context, e *cli.Env, c *api.Client, unknown string) {
 		names = append(names, p.Name)
 	}
 	if len(names) > 0 {
-		fmt.Fprintf(e.Err, "warning: there is no peer %q: this cluster has %s\n",
+		e.Warnf("there is no peer %q: this cluster has %s",
 			unknown, render.Printable(strings.Join(names, ", ")))
 	}
 }

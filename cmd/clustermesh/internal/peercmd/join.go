@@ -176,7 +176,7 @@ func progressOf(e *cli.Env) hostgroup.Printer {
 	}
 	return hostgroup.Printer{
 		Progress: func(format string, args ...any) { fmt.Fprintln(e.Out, line(format, args...)) },
-		Warning:  func(format string, args ...any) { fmt.Fprintln(e.Err, "warning:", line(format, args...)) },
+		Warning:  func(format string, args ...any) { e.Warnf("%s", line(format, args...)) },
 	}
 }
 

@@ -151,7 +151,7 @@ func (s *podIPsSide) print(e *cli.Env) {
 		fmt.Fprintf(e.Out, "  %s (former, works until --finish)\n", cidr)
 	}
 	for _, warning := range s.now.Warnings {
-		fmt.Fprintf(e.Err, "warning: %s\n", render.Printable(warning))
+		e.Warnf("%s", render.Printable(warning))
 	}
 }
 

@@ -138,9 +138,9 @@ func warnOfNameServer(e *cli.Env, cmd *cobra.Command, peer string) {
 	isPeer := func(s api.DNSServer) bool { return s.Cluster == peer }
 	for _, zone := range g.Zones {
 		if slices.ContainsFunc(slices.Concat(zone.Servers, zone.Omitted), isPeer) {
-			fmt.Fprintf(e.Err, "warning: the import scope removes %s from this cluster's NS records of %s, so "+
+			e.Warnf("the import scope removes %s from this cluster's NS records of %s, so "+
 				"resolvers may not fail over to it: if you trust it with the whole zone, list it in "+
-				"--global-dns-peers (globalDNS.nameServerPeers)\n", render.Printable(peer), render.Printable(zone.Name))
+				"--global-dns-peers (globalDNS.nameServerPeers)", render.Printable(peer), render.Printable(zone.Name))
 		}
 	}
 }

@@ -65,7 +65,7 @@ Exit codes:
 			defer c.Close()
 			defaultImport(cmd, &limits, "import")
 			if bool(introduce) && (limits.Limited() || via != "") {
-				fmt.Fprintln(e.Err, "warning: --introduce has no effect, because a scope or a hub rules out introductions")
+				e.Warnf("--introduce has no effect, because a scope or a hub rules out introductions")
 				introduce = false
 			}
 

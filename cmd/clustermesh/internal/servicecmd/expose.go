@@ -215,7 +215,7 @@ func printExposed(e *cli.Env, s api.HostServiceStatus) {
 			identity.ForwarderSources[0], api.LoopbackRisk)
 	}
 	if s.Problem != "" {
-		fmt.Fprintf(e.Err, "warning: service %s: %s\n", s.Service, render.Printable(s.Problem))
+		e.Warnf("service %s: %s", s.Service, render.Printable(s.Problem))
 	}
 }
 

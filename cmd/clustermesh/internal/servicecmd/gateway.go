@@ -203,7 +203,7 @@ func printGatewayResults(e *cli.Env, results []api.GatewayObject, err error) err
 	for _, r := range results {
 		fmt.Fprintln(e.Out, render.Printable(r.String()), render.Printable(r.Action))
 		for _, problem := range r.Problems {
-			fmt.Fprintf(e.Err, "warning: %s: %s\n", render.Printable(r.String()), render.Printable(problem))
+			e.Warnf("%s: %s", render.Printable(r.String()), render.Printable(problem))
 		}
 	}
 	return err

@@ -53,7 +53,7 @@ func (c *meshCluster) checkInstall(context.Context) error {
 	for _, f := range c.cilium.Alongside.Findings {
 		// The command connects the clusters without Peerings.
 		if f.Verdict != precheck.Works && !f.OnlyWithPeerings {
-			fmt.Fprintf(c.m.e.Err, "warning: %s\n", render.Printable(c.context+": "+f.Subject+": "+f.Message))
+			c.m.e.Warnf("%s", render.Printable(c.context+": "+f.Subject+": "+f.Message))
 		}
 	}
 	switch {
@@ -92,17 +92,19 @@ func (c *meshCluster) execute(ctx context.Context, args []string) error {
 	e := c.m.e
 	console := c.m.e.Console
 	fmt.Fprintf(e.Err, "%s: clustermesh %s\n", c.context, render.Printable(strings.Join(args, " ")))
-	var out, stderr bytes.Buffer
+	var out, stderr, warnings bytes.Buffer
 	e.Out = &out
 	e.Err = &stderr
+	e.Warnings = &warnings
 	e.Terminal = false
 	e.TerminalErr = false
 	err := c.m.execute(ctx, append(args, "--context", c.context, "--kubeconfig", c.kube().Kubeconfig, "--namespace", c.m.namespace))
 	e.Console = console
-	for line := range strings.Lines(stderr.String() + out.String()) {
-		if err != nil || strings.Contains(line, "warning") {
-			fmt.Fprint(e.Err, line)
-		}
+
+	if err != nil {
+		fmt.Fprint(e.Err, stderr.String()+out.String())
+		return err
 	}
-	return err
+	fmt.Fprint(e.Err, warnings.String())
+	return nil
 }

@@ -1,11 +1,13 @@
 package servicecmd
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"strings"
 	"testing"
 
+	"causeway/cmd/clustermesh/internal/clitest"
 	"causeway/internal/cilium"
 	"causeway/k8s/install"
 	"causeway/k8s/migrate"
@@ -104,6 +106,28 @@ func TestMeshMigrationCommands(t *testing.T) {
 	} {
 		if got := strings.Join(args, " "); got != want {
 			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}
+
+func TestMeshMigrationShowsOnlyWarningsUnlessACommandFails(t *testing.T) {
+	const command = "east: clustermesh install\n"
+	for want, failure := range map[string]error{
+		command + "warning: the kernel is old\n":                             nil,
+		command + "warning: the kernel is old\ncreated  Secret no-warning\n": errors.New("timed out"),
+	} {
+		var out, stderr strings.Builder
+		e := clitest.NewEnv(&out, &stderr, nil)
+		run := func(context.Context, []string) error {
+			fmt.Fprintln(e.Out, "created  Secret no-warning")
+			e.Warnf("the kernel is old")
+			return failure
+		}
+
+		c := &meshCluster{m: &meshMigration{e: e, execute: run}, context: "east"}
+		err := c.execute(t.Context(), []string{"install"})
+		if !errors.Is(err, failure) || stderr.String() != want || out.Len() > 0 {
+			t.Errorf("got %v, %q and %q on stdout, want %q", err, &stderr, &out, want)
 		}
 	}
 }

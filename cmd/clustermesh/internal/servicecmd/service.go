@@ -281,14 +281,14 @@ Common annotations (see docs/use/annotations.md):
 			for _, r := range results {
 				fmt.Fprintf(e.Out, "service %s %s%s\n", r.Service, r.Action, addressSuffix(r.ClusterIPs))
 				for _, m := range r.Mistakes {
-					fmt.Fprintf(e.Err, "warning: service %s: %s\n", r.Service, render.Printable(m.Message))
+					e.Warnf("service %s: %s", r.Service, render.Printable(m.Message))
 				}
 			}
 			// The agent has accepted the file, so an error here is version skew.
 			declared, _ := manifest.ParseServices(manifests)
 			for _, d := range declared {
 				for _, warning := range d.Warnings {
-					fmt.Fprintf(e.Err, "warning: service %s: %s\n", d.Name, warning)
+					e.Warnf("service %s: %s", d.Name, warning)
 				}
 			}
 			return nil

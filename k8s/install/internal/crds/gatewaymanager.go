@@ -34,10 +34,8 @@ func (m Manager) GatewayDefinitionsToApply(ctx context.Context, report func(prog
 		return nil, err
 	}
 	if m.api.OlderThan(ctx, tlsRouteSince) {
-		report(progress.Step{
-			Object: "CustomResourceDefinition " + tlsRouteCRD, Did: progress.Left,
-			Text: "warning: not installed, as it requires Kubernetes " + tlsRouteSince,
-		})
+		report(progress.LeftWithWarning("CustomResourceDefinition "+tlsRouteCRD,
+			"not installed, as it requires Kubernetes "+tlsRouteSince))
 		all = slices.DeleteFunc(all, func(e kube.Entry) bool { return e.GetName() == tlsRouteCRD })
 	}
 	return m.applicable(ctx, all, report, InstalledByUs)

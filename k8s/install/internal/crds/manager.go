@@ -149,9 +149,9 @@ func (m Manager) removeIfUnused(ctx context.Context, e kube.Entry, report func(p
 	if err != nil {
 		reason = fmt.Sprintf("its objects cannot be listed (%v)", err)
 	}
-	report(progress.Step{Object: e.String(), Did: progress.Left, Text: fmt.Sprintf(
-		"warning: %s; before installing Cilium 1.17 or older, save them and run kubectl delete crd %s",
-		reason, e.GetName())})
+	report(progress.LeftWithWarning(e.String(), fmt.Sprintf(
+		"%s; before installing Cilium 1.17 or older, save them and run kubectl delete crd %s",
+		reason, e.GetName())))
 	return nil
 }
 

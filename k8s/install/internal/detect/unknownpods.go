@@ -102,7 +102,7 @@ func primaryIPs(n corev1.Node) (ips []string) {
 // never among them: even one that is delegated to pods may serve other clusters too.
 func (det Detector) podOnlyRanges(ctx context.Context, s podnetwork.Survey, o options.Options) ([]netip.Prefix, error) {
 	switch plugin := s.Plugin(); {
-	case plugin == "Calico" && len(s.Blocks) > 0, plugin == "Azure CNI Overlay", plugin == "Cilium":
+	case plugin == podnetwork.Calico && len(s.Blocks) > 0, plugin == podnetwork.AzureOverlay, plugin == podnetwork.Cilium:
 		return det.podRanges(ctx, s, o.ServiceCIDRs)
 	case s.WhyByAddress() == "":
 		return det.clusterCIDRs(ctx, s)

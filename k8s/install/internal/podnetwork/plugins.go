@@ -15,20 +15,29 @@ const (
 	LabelAKSNetwork = "kubernetes.azure.com/podnetwork-type"
 )
 
+// The results of [Survey.Plugin] on which decisions depend.
+const (
+	Calico       = "Calico"
+	Cilium       = "Cilium"
+	AWSVPC       = "AWS VPC CNI"
+	Azure        = "Azure CNI"
+	AzureOverlay = "Azure CNI Overlay"
+)
+
 // Plugin returns the name of the CNI plugin that assigns the pods' addresses, or
 // "" if it is not known. Calico is often only the policy engine of another.
 func (s Survey) Plugin() string {
 	switch {
 	case len(s.Blocks) > 0:
-		return "Calico"
+		return Calico
 	case s.Daemon("aws-node") != nil:
-		return "AWS VPC CNI"
+		return AWSVPC
 	case s.Daemon("cilium") != nil, s.Daemon("anetd") != nil:
-		return "Cilium"
+		return Cilium
 	case slices.ContainsFunc(s.Nodes, func(n corev1.Node) bool { return n.Labels[LabelAKSNetwork] == "overlay" }):
-		return "Azure CNI Overlay"
+		return AzureOverlay
 	case s.HasNodeLabel(LabelAKS) && !s.HasNodeCIDRs():
-		return "Azure CNI"
+		return Azure
 	}
 	for _, d := range s.Daemons {
 		if name, known := Plugins[d.Name]; known && s.Daemon(d.Name) != nil {
@@ -49,9 +58,9 @@ func (s Survey) WhyByAddress() string {
 	switch plugin := s.Plugin(); {
 	case len(s.Blocks) > 0:
 		return "Calico IPAM ignores the Nodes' pod CIDRs"
-	case plugin == "Cilium":
+	case plugin == Cilium:
 		return "Cilium can assign any address of a pod CIDR, or ignore the CIDR"
-	case plugin == "AWS VPC CNI", strings.HasPrefix(plugin, "Azure CNI"):
+	case plugin == AWSVPC, plugin == Azure, plugin == AzureOverlay:
 		return plugin + " does not use the Nodes' pod CIDRs"
 	}
 	return s.OutsideNodeCIDRs()
@@ -101,8 +110,8 @@ func BypassWarnings(s Survey) (warnings []string) {
 // Plugins maps DaemonSet names to the CNI plugins that they reveal, even
 // before the first pod runs.
 var Plugins = map[string]string{
-	"antrea-agent": "Antrea", "aws-node": "the AWS VPC CNI", "azure-cni": "Azure CNI", "calico-node": "Calico",
-	"canal": "Canal", "cilium": "Cilium", "kindnet": "kindnet",
+	"antrea-agent": "Antrea", "aws-node": "the AWS VPC CNI", "azure-cni": Azure, "calico-node": Calico,
+	"canal": "Canal", "cilium": Cilium, "kindnet": "kindnet",
 	"kube-flannel": "Flannel", "kube-flannel-ds": "Flannel", "kube-router": "kube-router",
 	"ovnkube-node": "OVN-Kubernetes", "rke2-canal": "Canal", "weave-net": "Weave Net",
 }
