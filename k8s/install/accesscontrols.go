@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"causeway/internal/phrase"
 	"causeway/k8s/install/options"
 	"causeway/k8s/objects"
 	"causeway/lb/gateway"
@@ -62,10 +63,7 @@ func describeRestrictions(all []gateway.Restriction) string {
 // nameSome joins as many names as fit in a message.
 func nameSome(names []string) string {
 	const maxNamed = 20
-	if len(names) > maxNamed {
-		names = append(names[:maxNamed], fmt.Sprintf("and %d more", len(names)-maxNamed))
-	}
-	return strings.Join(names, ", ")
+	return strings.Join(phrase.Shorten(names, maxNamed, "and %d more"), ", ")
 }
 
 // checkGatewayRemoval rejects a change that would open the Services that mesh routes restrict.

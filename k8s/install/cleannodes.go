@@ -28,9 +28,9 @@ import (
 	"causeway/k8s/install/progress"
 )
 
-// cleanPatience is how long a cleanup waits for another node to finish. It allows
+// cleanTimeout is how long a cleanup waits for another node to finish. It allows
 // for an image pull, and for Kubernetes to notice that a node is down.
-const cleanPatience = 90 * time.Second
+const cleanTimeout = 90 * time.Second
 
 // CleanNodes cleans the nodes of an installation whose objects are gone, as after
 // helm uninstall, and removes its mirrors and statuses from the API.
@@ -59,7 +59,7 @@ func cleanNodes(ctx context.Context, c *Cluster, o options.Options, purge bool, 
 		// A failure must not spare the nodes, where no pod starts until they are clean.
 		// The second pass reports it, and finds the last writes of terminating pods.
 		sweep := sweep.New(c.api.Client, report)
-		early, cancel := context.WithTimeout(ctx, cleanPatience)
+		early, cancel := context.WithTimeout(ctx, cleanTimeout)
 		defer cancel()
 		_ = sweep.RemoveMirrors(early)
 		errTaints := cleaner.removeTaints(ctx) // First, since cleaning may fail or use up the time.
@@ -288,13 +288,13 @@ func (nc *nodeCleaner) poll(ctx context.Context, steps int) (p cleanProgress, er
 }
 
 // await waits until every live node has finished the first steps init containers,
-// or none has for cleanPatience. In that case it also returns the cause.
+// or none has for cleanTimeout. In that case it also returns the cause.
 func (nc *nodeCleaner) await(ctx context.Context, steps int) (p cleanProgress, cause string, err error) {
 	for done, since := -1, time.Now(); ; {
 		now, err := nc.poll(ctx, steps)
 		if err == nil {
 			p = now
-		} else if !kube.Transient(err) || ctx.Err() != nil || time.Since(since) > cleanPatience {
+		} else if !kube.Transient(err) || ctx.Err() != nil || time.Since(since) > cleanTimeout {
 			return p, "", err
 		}
 		switch {
@@ -306,7 +306,7 @@ func (nc *nodeCleaner) await(ctx context.Context, steps int) (p cleanProgress, c
 			since = time.Now()
 			nc.report(progress.Step{Object: nc.set.String(), Did: progress.Waiting, Text: fmt.Sprintf("step %d of %d: %d of %d nodes",
 				steps, undoSteps, done, done+len(p.pending)+p.missing)})
-		case time.Since(since) > cleanPatience:
+		case time.Since(since) > cleanTimeout:
 			why, err := nc.rollouts.diagnose(ctx, nc.set, naming.UndoComponent)
 			return p, why.why, err
 		}
@@ -372,11 +372,11 @@ func (nc *nodeCleaner) stop(ctx context.Context) error {
 	if nc.set.Unstructured == nil {
 		return nil
 	}
-	patience := cleanPatience
+	timeout := cleanTimeout
 	if ctx.Err() != nil {
-		patience = 5 * time.Second
+		timeout = 5 * time.Second
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), patience)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout)
 	defer cancel()
 	err := nc.api.delete(ctx, nc.set, nc.report)
 	if err != nil && ctx.Err() != nil {

@@ -24,9 +24,9 @@ import (
 	"causeway/k8s/install/progress"
 )
 
-// pullPatience covers the kubelet's retries after 10 s and 30 s, so that a registry's
+// pullTimeout covers the kubelet's retries after 10 s and 30 s, so that a registry's
 // brief failure does not reject an image.
-const pullPatience = 35 * time.Second
+const pullTimeout = 35 * time.Second
 
 // podDeadline is that of the check's pod, and includes the time to pull its image.
 const podDeadline = 4 * time.Minute
@@ -177,7 +177,7 @@ func (c *apiClient) outputOf(ctx context.Context, namespace, name string) (strin
 		}
 		expired := !wait.Sleep(ctx, pollInterval)
 		switch {
-		case pullFailed && (expired || time.Since(firstFailedPull) > pullPatience):
+		case pullFailed && (expired || time.Since(firstFailedPull) > pullTimeout):
 			return "", fmt.Errorf("%w: %s", errBrokenImage, describePod(pod))
 		case expired:
 			return "", fmt.Errorf("%s: %w", describePod(pod), ctx.Err())

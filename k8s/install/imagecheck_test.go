@@ -48,7 +48,7 @@ func TestUpgradeContinuesIfNoPodCanCheckItsImage(t *testing.T) {
 	wanted := has
 	wanted.Image = "causeway:new"
 
-	check, err := cluster.CheckUpgradeImage(t.Context(), has, wanted, pullPatience, func(progress.Step) {})
+	check, err := cluster.CheckUpgradeImage(t.Context(), has, wanted, pullTimeout, func(progress.Step) {})
 	if err != nil || !strings.Contains(check.Warning, "causeway:new is not verified") {
 		t.Errorf("got %+v, %v, want only a warning", check, err)
 	}
@@ -81,7 +81,7 @@ func TestUpgradeReadsTheImagesVersion(t *testing.T) {
 		{"nginx version: " + version.Previous, "", unnamed},
 		{"", "", unnamed},
 	} {
-		check, err := clusterPrinting(t, c.output).CheckUpgradeImage(t.Context(), has, wanted, pullPatience, func(progress.Step) {})
+		check, err := clusterPrinting(t, c.output).CheckUpgradeImage(t.Context(), has, wanted, pullTimeout, func(progress.Step) {})
 		if check != (ImageCheck{Version: c.version}) || (err == nil) != (c.rejection == "") {
 			t.Errorf("%q: got %+v and %v, want the version %q", c.output, check, err, c.version)
 		} else if err != nil && !strings.Contains(err.Error(), c.rejection) {
@@ -98,7 +98,7 @@ func TestNewOptionNeedsANewImage(t *testing.T) {
 	wanted.Limits.Connections = 500_000
 
 	for v, rejected := range map[string]bool{version.Previous: true, version.Development: false, version.Number: false} {
-		_, err := clusterPrinting(t, versionLine(v)).CheckUpgradeImage(t.Context(), has, wanted, pullPatience, func(progress.Step) {})
+		_, err := clusterPrinting(t, versionLine(v)).CheckUpgradeImage(t.Context(), has, wanted, pullTimeout, func(progress.Step) {})
 		if (err != nil) != rejected || (rejected && !strings.Contains(err.Error(), "lacks --max-connections")) {
 			t.Errorf("%s: got %v", v, err)
 		}

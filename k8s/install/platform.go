@@ -12,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/version"
 
 	"causeway/internal/helmvalues"
+	"causeway/internal/phrase"
 	"causeway/k8s"
 	"causeway/k8s/install/internal/podnetwork"
 	"causeway/k8s/install/options"
@@ -107,11 +108,8 @@ func checkPlatform(s podnetwork.Survey, o options.Options, skipVirtual bool) (wa
 // summarizeNodes names the first few nodes, and counts the rest.
 func summarizeNodes(names []string) string {
 	const few = 3
-	switch {
-	case len(names) == 1:
+	if len(names) == 1 {
 		return "node " + names[0]
-	case len(names) <= few:
-		return "nodes " + strings.Join(names, ", ")
 	}
-	return fmt.Sprintf("nodes %s and %d more", strings.Join(names[:few], ", "), len(names)-few)
+	return "nodes " + phrase.Some(names, few)
 }

@@ -24,8 +24,8 @@ import (
 // Agents, etcd and the controller use the host network, so they become ready even if
 // no ordinary pod can start. The test pod is an ordinary one.
 const (
-	// testPodPatience allows for several of the kubelet's attempts to create a sandbox.
-	testPodPatience = 3 * time.Minute
+	// testPodTimeout allows for several of the kubelet's attempts to create a sandbox.
+	testPodTimeout = 3 * time.Minute
 	// testPodCleanup limits its deletion, which also follows an interrupt.
 	testPodCleanup = 10 * time.Second
 )
@@ -33,17 +33,17 @@ const (
 // errUntested means that the test pod did not get as far as the pod network.
 var errUntested = errors.New("the pod network was not tested")
 
-// errNoCause means that the kubelet has had all of testPodPatience.
+// errNoCause means that the kubelet has had all of testPodTimeout.
 var errNoCause = errors.New("the kubelet has reported no cause: see its log")
 
 // RunTestPod starts a pod in the pod network of a ready installation, and deletes it
 // again. It fails if the pod does not start on its node. If the cluster does not
 // admit the pod, or ctx expires before a cause is known, it only reports a warning.
 func RunTestPod(ctx context.Context, c *Cluster, o options.Options, report func(progress.Step)) error {
-	patience, cancel := context.WithTimeoutCause(ctx, testPodPatience, errNoCause)
+	limited, cancel := context.WithTimeoutCause(ctx, testPodTimeout, errNoCause)
 	defer cancel()
 
-	err := podTest{c.api, c.rollouts, report}.run(patience, o)
+	err := podTest{c.api, c.rollouts, report}.run(limited, o)
 	if err != nil && errors.Is(ctx.Err(), context.Canceled) {
 		return ctx.Err()
 	}

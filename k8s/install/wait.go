@@ -96,7 +96,7 @@ func (rw rolloutWaiter) waitFor(ctx context.Context, e kube.Entry, report func(p
 		case done:
 			report(progress.Step{Object: e.String(), Did: progress.Ready, Text: text})
 			return nil
-		case time.Since(hopeful) > podstatus.FailurePatience:
+		case time.Since(hopeful) > podstatus.FailureTimeout:
 			return fmt.Errorf("%s: an agent keeps failing (%s): fix the cause, or correct the options with "+
 				"clustermesh upgrade", e, last.hopeless)
 		case text != lastStatus:

@@ -44,7 +44,7 @@ func (i *installFlags) askTokens(ctx context.Context) ([]api.TokenInfo, error) {
 	}
 	defer holder.Close()
 
-	ctx, cancel := context.WithTimeout(ctx, agentPatience)
+	ctx, cancel := context.WithTimeout(ctx, agentTimeout)
 	defer cancel()
 	return holder.Tokens(ctx)
 }
@@ -57,7 +57,7 @@ func (i *installFlags) askMesh(ctx context.Context) (mesh install.MeshState, err
 	}
 	defer agent.Close()
 
-	ctx, cancel := context.WithTimeout(ctx, agentPatience)
+	ctx, cancel := context.WithTimeout(ctx, agentTimeout)
 	defer cancel()
 	if mesh.Status, err = agent.Status(ctx); err != nil {
 		return mesh, err

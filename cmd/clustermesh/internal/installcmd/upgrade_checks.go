@@ -12,11 +12,11 @@ import (
 	"causeway/observe/api"
 )
 
-// imagePatience bounds the delay of an upgrade in a cluster that cannot run the image check.
-const imagePatience = 2 * time.Minute
+// imageTimeout bounds the delay of an upgrade in a cluster that cannot run the image check.
+const imageTimeout = 2 * time.Minute
 
-// agentPatience bounds the delay of an upgrade whose agents do not respond.
-const agentPatience = 20 * time.Second
+// agentTimeout bounds the delay of an upgrade whose agents do not respond.
+const agentTimeout = 20 * time.Second
 
 // checkVersion rejects a cluster that runs an unsupported version.
 func (i *installFlags) checkVersion(ctx context.Context, c *install.Cluster) error {
@@ -33,7 +33,7 @@ func (i *installFlags) checkVersion(ctx context.Context, c *install.Cluster) err
 		}
 		defer agent.Close()
 
-		ctx, cancel := context.WithTimeout(ctx, agentPatience)
+		ctx, cancel := context.WithTimeout(ctx, agentTimeout)
 		defer cancel()
 		return agent.Status(ctx)
 	}
@@ -42,7 +42,7 @@ func (i *installFlags) checkVersion(ctx context.Context, c *install.Cluster) err
 
 // checkImage returns the image's version, or "" if no pod has run it.
 func (ins installer) checkImage(ctx context.Context, c *install.Cluster, i *installFlags, o options.Options) (string, error) {
-	check, err := c.CheckUpgradeImage(ctx, i.installed, o, min(i.timeout, imagePatience), ins.reportSteps(i.f, false))
+	check, err := c.CheckUpgradeImage(ctx, i.installed, o, min(i.timeout, imageTimeout), ins.reportSteps(i.f, false))
 	if check.Warning != "" {
 		ins.Warnf("%s", render.Printable(check.Warning))
 	}

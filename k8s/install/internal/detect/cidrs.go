@@ -12,6 +12,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"causeway/internal/helmvalues"
+	"causeway/internal/iprange"
 	"causeway/k8s/install/internal/chart"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/podnetwork"
@@ -125,7 +126,7 @@ func nodeInside(s podnetwork.Survey, cidrs []netip.Prefix, advice string) string
 // uncovered returns the first of parts that none of cidrs contains.
 func uncovered(parts, cidrs []netip.Prefix) (netip.Prefix, bool) {
 	for _, p := range parts {
-		if !slices.ContainsFunc(cidrs, func(c netip.Prefix) bool { return c.Bits() <= p.Bits() && c.Contains(p.Addr()) }) {
+		if !iprange.AnyContains(cidrs, p) {
 			return p, true
 		}
 	}

@@ -8,6 +8,8 @@ import (
 	"strings"
 
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+
+	"causeway/internal/phrase"
 )
 
 // maxShownDifferences is the maximum number of changed fields shown per object.
@@ -16,10 +18,7 @@ const maxShownDifferences = 4
 // Differences describes an object's changed fields for the user.
 func Differences(before, after *unstructured.Unstructured) string {
 	all := fieldDifferences("", Stripped(before), Stripped(after))
-	if more := len(all) - maxShownDifferences; more > 0 {
-		all = append(all[:maxShownDifferences], fmt.Sprintf("and %d more", more))
-	}
-	return strings.Join(all, ", ")
+	return strings.Join(phrase.Shorten(all, maxShownDifferences, "and %d more"), ", ")
 }
 
 func fieldDifferences(path string, before, after any) (all []string) {

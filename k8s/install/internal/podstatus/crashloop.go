@@ -14,9 +14,9 @@ import (
 )
 
 const (
-	// FailurePatience is how long an agent must keep failing before a wait gives up.
+	// FailureTimeout is how long an agent must keep failing before a wait gives up.
 	// It covers a retry, and the readiness probe after it.
-	FailurePatience = 30 * time.Second
+	FailureTimeout = 30 * time.Second
 	// maxRestarts ends a wait whatever the error. The kubelet takes minutes for them.
 	maxRestarts = 4
 )

@@ -13,6 +13,7 @@ import (
 
 	"causeway/internal/exitmarks"
 	"causeway/internal/helmvalues"
+	"causeway/internal/phrase"
 	"causeway/k8s/install/internal/naming"
 )
 
@@ -69,10 +70,7 @@ func Reasons(pods []corev1.Pod, w Warnings) string {
 		}
 	}
 	slices.Sort(all)
-	if more := len(all) - maxReasons; more > 0 {
-		all = append(all[:maxReasons], fmt.Sprintf("and %d more", more))
-	}
-	return strings.Join(all, "; ")
+	return strings.Join(phrase.Shorten(all, maxReasons, "and %d more"), "; ")
 }
 
 // Reason explains why a pod is not ready. warning is the kubelet's latest Event
