@@ -18,6 +18,7 @@ import (
 	"causeway/clustermesh/peering/internal/hostport"
 	"causeway/clustermesh/peering/internal/peernet"
 	"causeway/clustermesh/peering/internal/rpc"
+	"causeway/clustermesh/peering/internal/storehosts"
 	"causeway/clustermesh/peering/peercheck"
 	"causeway/clustermesh/peering/preflight"
 	"causeway/clustermesh/peering/records"
@@ -126,14 +127,19 @@ type agentClient struct {
 	holders   *holderDirectory
 	nodes     *nodePoller
 	directory agentDirectory
-	stores    storeHosts
+	stores    *storehosts.Checker
 }
 
 func newAgentClient(s *Service, cfg HolderConfig) *agentClient {
+	stores := &storehosts.Checker{CA: cfg.Authority.Cert, Etcd: cfg.Etcd, Dial: cfg.Dial, Now: s.Now}
+	if stores.Dial == nil {
+		stores.Dial = s.network.DialTCP
+	}
+
 	return &agentClient{
 		Config: &s.Config, cfg: cfg, keys: s.role, auth: s.auth, network: s.network, holders: s.holders,
 		nodes:     s.nodes,
-		directory: agentDirectory{cluster: cfg.Self.Cluster}, stores: storeHosts{cfg: cfg, network: s.network},
+		directory: agentDirectory{cluster: cfg.Self.Cluster}, stores: stores,
 	}
 }
 
@@ -264,12 +270,12 @@ func (c *agentClient) describedBy(ctx context.Context, d Description) *localClus
 		return append(all, c.directory.attachedNetworks()...), err
 	}
 	if c.cfg.NodeCredentials {
-		s.Resolve = c.stores.servedByEtcd
+		s.Resolve = c.stores.ServedByEtcd
 		s.Exposure = func(ctx context.Context) preflight.Exposure {
 			e := d.Exposure
 			if len(e.LocalStore) > 0 {
 				// These are the names by which peers verify etcd, and they come from a node.
-				e.LocalStore, _ = c.stores.servedByEtcd(ctx, e.LocalStore)
+				e.LocalStore, _ = c.stores.ServedByEtcd(ctx, e.LocalStore)
 			}
 			return e
 		}

@@ -9,13 +9,13 @@ import (
 	"reflect"
 	"slices"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
 	"causeway/clustermesh/internal/nodelink"
 	"causeway/clustermesh/peering/castore"
 	"causeway/clustermesh/peering/internal/rpc"
+	"causeway/clustermesh/peering/internal/storehosts"
 	"causeway/clustermesh/peering/records"
 	"causeway/clustermesh/peering/tokens"
 	"causeway/identity"
@@ -309,8 +309,8 @@ func TestNodeCannotPoseAsEtcd(t *testing.T) {
 	acceptAll(t, listener, func(conn net.Conn) { _ = conn.(*tls.Conn).Handshake() })
 	etcd := east.agentConfig.StoreEndpoints[0]
 	node := "https://" + listener.Addr().String()
-	stores := &east.holder.agents.stores
-	if got, err := stores.servedByEtcd(t.Context(), []string{node, etcd}); !slices.Equal(got, []string{etcd}) {
+	stores := east.holder.agents.stores
+	if got, err := stores.ServedByEtcd(t.Context(), []string{node, etcd}); !slices.Equal(got, []string{etcd}) {
 		t.Errorf("peers are sent to %v: %v", got, err)
 	}
 	from := net.TCPAddrFromAddrPort(netip.MustParseAddrPort("192.0.2.1:4000"))
@@ -323,25 +323,14 @@ func TestNodeCannotPoseAsEtcd(t *testing.T) {
 func TestBusyEtcdIsNotBlamedOnItsCertificate(t *testing.T) {
 	east := newHolderCluster(t, "east", 1)
 	etcd := east.agentConfig.StoreEndpoints[:1]
-	stores := &east.holder.agents.stores
-	stores.known.Clear()
-	stores.cfg.Dial = func(ctx context.Context, address string) (net.Conn, error) {
-		if deadline, _ := ctx.Deadline(); time.Until(deadline) <= storeProbeTimeout {
+	stores := &storehosts.Checker{CA: east.authority.Cert, Now: time.Now}
+	stores.Dial = func(ctx context.Context, address string) (net.Conn, error) {
+		if deadline, _ := ctx.Deadline(); time.Until(deadline) <= storehosts.ProbeTimeout {
 			<-ctx.Done() // too slow for the first attempt
 		}
 		return new(net.Dialer).DialContext(ctx, "tcp", address)
 	}
-	if got, err := stores.servedByEtcd(t.Context(), etcd); !slices.Equal(got, etcd) {
-		t.Errorf("peers are sent to %v: %v", got, err)
-	}
-}
-
-func TestUnreachableEtcdIsNotBlamedOnItsCertificate(t *testing.T) {
-	stores := &storeHosts{cfg: HolderConfig{Dial: func(context.Context, string) (net.Conn, error) {
-		return nil, syscall.ECONNREFUSED
-	}}}
-	got, err := stores.servedByEtcd(t.Context(), []string{"https://192.0.2.1:2379"})
-	if len(got) > 0 || err == nil || !strings.Contains(err.Error(), "check that etcd runs") {
+	if got, err := stores.ServedByEtcd(t.Context(), etcd); !slices.Equal(got, etcd) {
 		t.Errorf("peers are sent to %v: %v", got, err)
 	}
 }

@@ -1,4 +1,7 @@
-package peering
+// Package storehosts checks that the endpoints which a CA holder advertises to peers are
+// etcd's. The cluster's CA also signs the certificates of servers on nodes, so a node could
+// otherwise pose as etcd.
+package storehosts
 
 import (
 	"context"
@@ -21,50 +24,48 @@ import (
 	"causeway/internal/wait/hedge"
 )
 
-// The cluster's CA signs both etcd's certificates and those of the servers on
-// nodes. These rules keep a node from posing as etcd.
+// Checker finds and caches the hosts that etcd's certificates cover.
+type Checker struct {
+	// CA is the cluster's CA certificate.
+	CA *x509.Certificate
+	// Etcd lists the endpoints at which this process reaches etcd.
+	Etcd []string
+	Dial peernet.DialFunc
+	Now  func() time.Time
 
-// storeHosts finds and caches the hosts that etcd's certificates cover.
-type storeHosts struct {
-	cfg     HolderConfig
-	network *peernet.Network
-	known   sync.Map
+	known sync.Map
 }
 
-// storeProbeTimeout bounds the wait for an etcd member that is down.
-const storeProbeTimeout = time.Second
+// ProbeTimeout bounds the wait for an etcd member that is down.
+const ProbeTimeout = time.Second
 
-// busyStoreTimeout is the timeout of a second attempt, if no member has responded.
-const busyStoreTimeout = 8 * time.Second
+// busyTimeout is the timeout of a second attempt, if no member has responded.
+const busyTimeout = 8 * time.Second
 
-// servedByEtcd keeps the endpoints whose host is in a certificate of etcd. An agent
+// ServedByEtcd keeps the endpoints whose host is in a certificate of etcd. An agent
 // supplies the endpoints, and could otherwise send peers to a server of its own.
-func (h *storeHosts) servedByEtcd(ctx context.Context, endpoints []string) ([]string, error) {
+func (c *Checker) ServedByEtcd(ctx context.Context, endpoints []string) ([]string, error) {
 	endpoints = endpoints[:min(len(endpoints), hostport.Max)]
 	unknown := func(endpoint string) bool {
-		_, ok := h.known.Load(hostport.Host(endpoint))
+		_, ok := c.known.Load(hostport.Host(endpoint))
 		return !ok
-	}
-	dial := h.cfg.Dial
-	if dial == nil {
-		dial = h.network.DialTCP
 	}
 	var connected, responded atomic.Bool
 	probe := func(timeout time.Duration) (silent bool) {
 		ctx, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()
 		// An advertised address may be unreachable from inside the cluster.
-		hedge.First(ctx, slices.Concat(endpoints, h.cfg.Etcd), func(ctx context.Context, at string) (struct{}, bool) {
-			conn, err := dial(ctx, strings.TrimPrefix(at, "https://"))
+		hedge.First(ctx, slices.Concat(endpoints, c.Etcd), func(ctx context.Context, at string) (struct{}, bool) {
+			conn, err := c.Dial(ctx, strings.TrimPrefix(at, "https://"))
 			if err != nil {
 				return struct{}{}, false
 			}
 			defer conn.Close()
 			connected.Store(true)
-			if cert := h.storeCertAt(ctx, conn, at); cert != nil {
+			if cert := c.certAt(ctx, conn, at); cert != nil {
 				for _, endpoint := range endpoints {
 					if cert.VerifyHostname(hostport.Host(endpoint)) == nil {
-						h.known.Store(hostport.Host(endpoint), true)
+						c.known.Store(hostport.Host(endpoint), true)
 					}
 				}
 				responded.Store(true)
@@ -74,8 +75,8 @@ func (h *storeHosts) servedByEtcd(ctx context.Context, endpoints []string) ([]st
 		return wait.Expired(ctx) && !responded.Load()
 	}
 	known := func() []string { return slices.DeleteFunc(slices.Clone(endpoints), unknown) }
-	silent := slices.ContainsFunc(endpoints, unknown) && probe(storeProbeTimeout) && len(known()) == 0 &&
-		probe(busyStoreTimeout)
+	silent := slices.ContainsFunc(endpoints, unknown) && probe(ProbeTimeout) && len(known()) == 0 &&
+		probe(busyTimeout)
 	covered := known()
 	if len(covered) == 0 && (silent || !connected.Load()) {
 		return nil, fmt.Errorf("no etcd member completed a TLS handshake, so the endpoints %s cannot be verified: "+
@@ -89,13 +90,13 @@ func (h *storeHosts) servedByEtcd(ctx context.Context, endpoints []string) ([]st
 	return covered, nil
 }
 
-// storeCertAt returns the certificate of the etcd member at an endpoint, or nil.
-func (h *storeHosts) storeCertAt(ctx context.Context, conn net.Conn, endpoint string) *x509.Certificate {
+// certAt returns the certificate of the etcd member at an endpoint, or nil.
+func (c *Checker) certAt(ctx context.Context, conn net.Conn, endpoint string) *x509.Certificate {
 	roots := x509.NewCertPool()
-	roots.AddCert(h.cfg.Authority.Cert)
+	roots.AddCert(c.CA)
 	_, state, err := endpointcheck.Handshake(ctx, conn, &tls.Config{
 		MinVersion: tls.VersionTLS12, RootCAs: roots, ServerName: hostport.Host(endpoint), NextProtos: []string{"h2"},
-		Time: h.network.Now,
+		Time: c.Now,
 	})
 	if err != nil || state.PeerCertificates[0].Subject.CommonName == records.NodeServerUser {
 		return nil
