@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"net"
 	"net/netip"
 	"slices"
 	"sync"
@@ -15,6 +16,7 @@ import (
 	"causeway/clustermesh/gossip"
 	"causeway/clustermesh/internal/nodelink"
 	"causeway/clustermesh/peering/addressplan"
+	"causeway/clustermesh/peering/internal/egress"
 	"causeway/clustermesh/peering/internal/hostport"
 	"causeway/clustermesh/peering/internal/peernet"
 	"causeway/clustermesh/peering/internal/rpc"
@@ -284,4 +286,21 @@ func (c *agentClient) describedBy(ctx context.Context, d Description) *localClus
 		s.Renumber = c.cfg.Renumber
 	}
 	return &localCluster{Config: &s, keys: c.keys, holders: c.holders, nodes: c.nodes, restricted: c.cfg.NodeCredentials}
+}
+
+// dialTransit opens a transit stream at an agent, since a CA holder has no
+// transit process.
+func (c *agentClient) dialTransit(ctx context.Context, cluster, service, address string) (net.Conn, error) {
+	l, err := c.connect(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	conn, err := egress.Dial(ctx, l, cluster, service, address)
+	if err != nil && ctx.Err() == nil {
+		c.directory.mu.Lock()
+		c.directory.last = "" // another agent may have a link
+		c.directory.mu.Unlock()
+	}
+	return conn, err
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"math/rand/v2"
+	"net"
 	"slices"
 	"time"
 
@@ -201,5 +202,26 @@ func (c *peerClient) remoteVerify(ctx context.Context, l *rpc.Link, wait bool, r
 		default:
 			return nil
 		}
+	}
+}
+
+// The services that [Config.DialTransit] reaches.
+const (
+	ServiceStore = "etcd"
+	ServiceAPI   = "peering"
+)
+
+// dialerOf returns the dialer for a service of a peer, on its record's path.
+func (c *peerClient) dialerOf(p records.Peer, service string) DialFunc {
+	if !p.ByTransit() {
+		return c.network.DialTCP
+	}
+	cluster := p.Name()
+	return func(ctx context.Context, address string) (net.Conn, error) {
+		conn, err := c.node.dialTransit(ctx, cluster, service, address)
+		if err != nil {
+			return nil, fmt.Errorf("through transit: %w", err)
+		}
+		return conn, nil
 	}
 }

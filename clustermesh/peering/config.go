@@ -9,6 +9,7 @@ import (
 
 	"causeway/clustermesh/gossip"
 	"causeway/clustermesh/peering/addressplan"
+	"causeway/clustermesh/peering/internal/peernet"
 	"causeway/clustermesh/peering/internal/process"
 	"causeway/clustermesh/peering/peercheck"
 	"causeway/clustermesh/peering/peerstore"
@@ -143,3 +144,6 @@ func (c *Config) members() Members {
 	}
 	return c.Node.Members()
 }
+
+// DialFunc connects to a host:port.
+type DialFunc = peernet.DialFunc

@@ -7,6 +7,7 @@ import (
 	"google.golang.org/grpc"
 
 	"causeway/clustermesh/internal/nodelink"
+	"causeway/clustermesh/peering/internal/egress"
 	"causeway/clustermesh/peering/internal/rpc"
 	"causeway/identity"
 	"causeway/kvstore"
@@ -61,7 +62,7 @@ func nodeServices(s *Service, local *localCluster) services {
 	return func(g grpc.ServiceRegistrar) {
 		rpc.RegisterPeeringServer(g, nodePeering{v: s.api})
 		rpc.RegisterLocalServer(g, agentMethods(local, s.auth, s.client, s.Decisions))
-		rpc.RegisterEgressServer(g, egressServer{cfg: &s.Config})
+		rpc.RegisterEgressServer(g, egress.Server{DialTransit: s.DialTransit})
 	}
 }
 

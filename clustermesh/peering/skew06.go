@@ -1,11 +1,8 @@
 package peering
 
 import (
-	"strings"
-
 	"causeway/identity"
 	"causeway/internal/version"
-	"causeway/tunnel/transit"
 )
 
 // This file has what is sent or read only for clusters of 0.6.0.
@@ -23,7 +20,3 @@ const (
 const tokenCannotChange = "a token cannot change "
 
 func runs06(n identity.Node) bool { return version.IsPrevious(n.Release) }
-
-// noOfferFrom06 recognizes [transit.ErrNoOffer] in the response of an agent of 0.6.0,
-// which has no code for it.
-func noOfferFrom06(text string) bool { return strings.Contains(text, transit.ErrNoOffer.Error()) }
