@@ -135,16 +135,3 @@ func (k *caKey) proofCert() *tls.Certificate {
 
 // seal does nothing, because agents with the CA key restore records themselves.
 func (*caKey) seal(*records.Peer) {}
-
-// pinOf returns the pin and client certificate from a peer's record.
-func pinOf(p records.Peer) (nodelink.Pin, error) {
-	authority, err := pki.ParseCert([]byte(p.Authority))
-	if err != nil {
-		return nodelink.Pin{}, fmt.Errorf("CA of peer %s: %w", p.Name(), err)
-	}
-	cert, err := pki.Pair{Cert: []byte(p.Cert), Key: []byte(p.Key)}.TLS()
-	if err != nil {
-		return nodelink.Pin{}, fmt.Errorf("certificate for peer %s: %w", p.Name(), err)
-	}
-	return nodelink.Pin{Cluster: p.Name(), CA: pki.FingerprintOf(authority), Source: "record", Cert: &cert}, nil
-}

@@ -55,8 +55,8 @@ type Config struct {
 	TransitEndpoints []string
 	// Dial opens direct connections to nodes and peers. The default is etcd.NewDialer's.
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
-	// DialTransit opens a stream to ServiceStore or ServiceAPI of a transit peer,
-	// preferably to the server at address.
+	// DialTransit opens a stream to the service "etcd" or "peering" of a transit
+	// peer, preferably to the server at address.
 	DialTransit func(ctx context.Context, cluster, service, address string) (net.Conn, error)
 	// TransitProxy, if not nil, returns the HTTP proxy for peers' transit ports, or nil.
 	TransitProxy func() *transit.Proxy
@@ -116,6 +116,13 @@ func (c *Config) transitProxy() *transit.Proxy {
 		return nil
 	}
 	return c.TransitProxy()
+}
+
+func (c *Config) known(cluster string) []string {
+	if c.Known == nil {
+		return nil
+	}
+	return c.Known(cluster)
 }
 
 func (c *Config) probedRTT(peer string) time.Duration {

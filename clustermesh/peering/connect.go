@@ -15,6 +15,7 @@ import (
 
 	"causeway/clustermesh/peering/addressplan"
 	"causeway/clustermesh/peering/internal/connectlock"
+	"causeway/clustermesh/peering/internal/peerclient"
 	"causeway/clustermesh/peering/internal/peernet"
 	"causeway/clustermesh/peering/internal/rpc"
 	"causeway/clustermesh/peering/peercheck"
@@ -73,7 +74,7 @@ type connector struct {
 	network *peernet.Network
 	records *peerstore.Store
 	tokens  *tokens.Store
-	client  *peerClient
+	client  *peerclient.Client
 	merger  *merger
 	locator *locator
 }
@@ -509,7 +510,7 @@ func (c *connect) verify(ctx context.Context) error {
 	}
 	there := make(chan error, 1)
 	go func() {
-		there <- c.callPeer(ctx, func(l *rpc.Link) error { return c.connector.client.remoteVerify(ctx, l, true, report) })
+		there <- c.callPeer(ctx, func(l *rpc.Link) error { return c.connector.client.RemoteVerify(ctx, l, true, report) })
 	}()
 	here := c.local.Verify(ctx, c.peer, true, report)
 	if here != nil {

@@ -178,9 +178,9 @@ func TestDisconnect(t *testing.T) {
 	for name, err := range map[string]error{
 		"report": second(west.Ask(t.Context(), record)), "renew": west.Renew(t.Context(), "east"),
 		"verify": west.AskChecks(t.Context(), record, func(peercheck.Check) {}),
-		"confirm": west.client.call(t.Context(),
+		"confirm": west.client.Call(t.Context(),
 			record, func(l *rpc.Link) error { return second(l.Confirm(t.Context(), &rpc.ConfirmRequest{})) }),
-		"invite": west.client.call(t.Context(),
+		"invite": west.client.Call(t.Context(),
 			record, func(l *rpc.Link) error { return second(l.Invite(t.Context(), &rpc.InviteRequest{Cluster: "x"})) }),
 	} {
 		if !errors.Is(err, records.ErrLeft) {

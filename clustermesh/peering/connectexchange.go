@@ -92,7 +92,7 @@ func (c *connect) join(ctx context.Context) error {
 // tries the token's endpoint, because the link may not be up.
 func (c *connect) undoAtIssuer(ctx context.Context) error {
 	if !c.peer.ByTransit() {
-		return c.connector.client.sendLeave(ctx, c.peer, true)
+		return c.connector.client.SendLeave(ctx, c.peer, true)
 	}
 	dial := func(ctx context.Context, at string) (net.Conn, error) {
 		if c.token.Hub != "" {
@@ -105,14 +105,14 @@ func (c *connect) undoAtIssuer(ctx context.Context) error {
 	}
 	first, cancel := c.withTimeout(ctx, rollbackTimeout/2, rtt.Request+2) // a guest has a second TLS handshake
 	defer cancel()
-	err := c.connector.client.callAt(first, c.peer, dial, []string{c.endpoint}, func(l *rpc.Link) error {
+	err := c.connector.client.CallAt(first, c.peer, dial, []string{c.endpoint}, func(l *rpc.Link) error {
 		_, err := l.Leave(first, &rpc.LeaveRequest{Undo: true})
 		return err
 	})
 	if err == nil || errors.Is(err, records.ErrLeft) {
 		return nil
 	}
-	return c.connector.client.sendLeave(ctx, c.peer, true)
+	return c.connector.client.SendLeave(ctx, c.peer, true)
 }
 
 // exchange signs the issuer's CSR and requests this cluster's certificate. If a

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"causeway/clustermesh/peering/internal/rpc"
+	"causeway/clustermesh/peering/internal/peerclient"
 	"causeway/clustermesh/peering/peerstore"
 	"causeway/clustermesh/peering/records"
 	"causeway/internal/intent"
@@ -38,8 +38,9 @@ type Disconnected struct {
 // disconnector ends connections at this cluster's request.
 type disconnector struct {
 	*Config
+	node      nodeAccess
 	records   *peerstore.Store
-	client    *peerClient
+	client    *peerclient.Client
 	decisions *Decisions
 	// notifyTimeout equals the constant, except in tests.
 	notifyTimeout time.Duration
@@ -149,34 +150,18 @@ func (d *disconnector) notify(ctx context.Context, p records.Peer, force bool) e
 	}
 	ctx, cancel := context.WithTimeout(ctx, rtt.Timeout(timeout, d.rttTo(ctx, p.Name()), rtt.Request))
 	defer cancel()
-	return d.client.sendLeave(ctx, p, false)
+	return d.client.SendLeave(ctx, p, false)
 }
 
 // rttTo returns the current RTT to a peer. A CA holder has no probes, and may not
 // have contacted the peer for an hour, so it also asks an agent.
 func (d *disconnector) rttTo(ctx context.Context, peer string) time.Duration {
-	measured := d.client.network.RTT(peer)
+	measured := d.client.Network.RTT(peer)
 	if d.ProbedRTT != nil {
 		return measured
 	}
 	ctx, cancel := context.WithTimeout(ctx, notifyTimeout/2)
 	defer cancel()
-	r, _ := d.client.node.report(ctx, peer) // empty on failure
+	r, _ := d.node.report(ctx, peer) // empty on failure
 	return max(measured, r.RTT)
-}
-
-// sendLeave notifies a peer that this cluster has disconnected it. It also
-// succeeds if the peer knows of no connection.
-func (c *peerClient) sendLeave(ctx context.Context, p records.Peer, undo bool) error {
-	err := c.call(ctx, p, func(l *rpc.Link) error {
-		if p.ByTransit() {
-			return depart(ctx, l, &rpc.LeaveRequest{Undo: undo})
-		}
-		_, err := l.Leave(ctx, &rpc.LeaveRequest{Undo: undo})
-		return err
-	})
-	if errors.Is(err, records.ErrLeft) {
-		return nil
-	}
-	return err
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"causeway/clustermesh/internal/nodelink"
+	"causeway/clustermesh/peering/internal/peerclient"
 	"causeway/identity"
 )
 
@@ -46,7 +47,7 @@ func TestEtcdProxyServesOnlyThisClustersNodes(t *testing.T) {
 	_, err := east.agent.DialEtcdProxy(ctx, "node3", at)
 	wantError(t, err, `is node "node2", not node3`)
 
-	asPeer := mustGet[nodelink.Pin](t)(pinOf(west.peer("east")))
+	asPeer := mustGet[nodelink.Pin](t)(peerclient.PinOf(west.peer("east")))
 	asPeer.VerifyNode = east.agent.auth.NodeVerifier("east")
 	config := asPeer.TLS(at, time.Now)
 	config.ServerName = nodelink.ProxyServerName("east")

@@ -345,7 +345,7 @@ func (c *connect) reroute(ctx context.Context, path records.PathChoice) error {
 	ctx, cancel := c.withTimeout(ctx, joinTimeout, rtt.Request)
 	defer cancel()
 	c.own.Path = path
-	err := c.connector.client.call(ctx, c.peer, func(l *rpc.Link) error {
+	err := c.connector.client.Call(ctx, c.peer, func(l *rpc.Link) error {
 		_, err := rpc.NewPathsClient(l.GRPC).Reroute(ctx, &rpc.RerouteRequest{
 			Joiner: c.own.Message(), LinkKey: c.linkKeyMessage(),
 		})
@@ -386,7 +386,7 @@ func (c *connect) callPeer(ctx context.Context, send func(*rpc.Link) error) erro
 	timeout := c.network.Timeout(c.peer.Name(), linkTimeout, linkTrips)
 	for began := time.Now(); ; {
 		reached := !c.peer.ByTransit()
-		err := c.connector.client.call(ctx, c.peer, func(l *rpc.Link) error {
+		err := c.connector.client.Call(ctx, c.peer, func(l *rpc.Link) error {
 			reached = true
 			return send(l)
 		})

@@ -2,13 +2,11 @@ package peering
 
 import (
 	"context"
-	"fmt"
 
 	"google.golang.org/grpc"
 
 	"causeway/clustermesh/internal/nodelink"
 	"causeway/clustermesh/peering/internal/rpc"
-	"causeway/clustermesh/peering/records"
 )
 
 // This file adapts nodelink's flow streams to the gRPC service Flows.
@@ -48,21 +46,4 @@ func openFlows(ctx context.Context, conn *grpc.ClientConn, request []byte) (func
 		batch, err := stream.Recv()
 		return batch.GetItems(), err
 	}, nil
-}
-
-// dialFlows connects to the node server of one of a peer's agents.
-func (c *peerClient) dialFlows(ctx context.Context, p records.Peer, options ...grpc.DialOption) (*nodelink.Conn, error) {
-	pin, err := pinOf(p)
-	if err != nil {
-		return nil, err
-	}
-	if end := pin.Cert.Leaf.NotAfter; c.Now().After(end) {
-		return nil, fmt.Errorf("this cluster's certificate for it expired at %s: reconnect with a new token",
-			records.FormatTime(end))
-	}
-	l, err := c.reachNodeOf(ctx, p, options...)
-	if err != nil {
-		return nil, fmt.Errorf("%w: %s", nodelink.ErrNoReply, nodelink.Sanitize(err.Error()))
-	}
-	return l.Conn, nil
 }

@@ -14,6 +14,7 @@ import (
 
 	"causeway/clustermesh/internal/nodelink"
 	"causeway/clustermesh/peering/castore"
+	"causeway/clustermesh/peering/internal/peerclient"
 	"causeway/clustermesh/peering/internal/rpc"
 	"causeway/clustermesh/peering/internal/storehosts"
 	"causeway/clustermesh/peering/records"
@@ -94,7 +95,7 @@ func TestNodeCanOnlyRead(t *testing.T) {
 	// It has also seen the holder's certificate, but not its key.
 	stolen := tls.Certificate{Certificate: [][]byte{east.ServingCert().Raw}, PrivateKey: own.PrivateKey}
 	for _, prover := range []*tls.Certificate{nil, &own, &stolen} {
-		pin := mustGet[nodelink.Pin](t)(pinOf(record))
+		pin := mustGet[nodelink.Pin](t)(peerclient.PinOf(record))
 		pin.ProofCert = prover
 		l := mustGet[*rpc.Link](t)(east.agent.network.Reach(ctx, east.agent.network.DialTCP, pin, record.Endpoints))
 		for name, call := range changes(ctx) {
@@ -292,7 +293,7 @@ func TestNodeCannotRestoreAForgedRecord(t *testing.T) {
 		t.Fatal("a new etcd did not get the record back")
 	}
 	// A connect can also be rolled back after this side has confirmed it.
-	must(t, west.client.sendLeave(ctx, west.peer("east"), true))
+	must(t, west.client.SendLeave(ctx, west.peer("east"), true))
 	if restored(genuine) {
 		t.Error("a node brought back a connect that was rolled back")
 	}

@@ -4,8 +4,6 @@ import (
 	"context"
 	"crypto/hmac"
 	"crypto/sha256"
-	"crypto/tls"
-	"crypto/x509"
 	"encoding/hex"
 	"errors"
 	"fmt"
@@ -25,7 +23,6 @@ import (
 	"causeway/identity/pki"
 	"causeway/internal/validate"
 	"causeway/kvstore"
-	"causeway/kvstore/etcd"
 )
 
 // This file handles agents' requests to a CA holder. A node may be compromised,
@@ -82,42 +79,11 @@ func (h *Holder) holderMethods() rpc.LocalHandler {
 
 // settle is Settle with the CIDRs that the peer's etcd announces.
 func (h *Holder) settle(ctx context.Context, p records.Peer) error {
-	now, err := h.client.readCluster(ctx, p)
+	now, err := h.client.ReadCluster(ctx, p)
 	if err != nil {
 		return fmt.Errorf("read the CIDRs of peer %s: %w", p.Name(), err)
 	}
 	return h.Settle(ctx, p, now)
-}
-
-func (c *peerClient) readCluster(ctx context.Context, p records.Peer) (info identity.ClusterInfo, err error) {
-	pin, err := pinOf(p)
-	if err != nil {
-		return info, err
-	}
-	roots := x509.NewCertPool()
-	roots.AppendCertsFromPEM([]byte(p.Authority))
-	config := &tls.Config{RootCAs: roots, Certificates: []tls.Certificate{*pin.Cert}, MinVersion: tls.VersionTLS12}
-	if p.Path.Indirect() {
-		config.InsecureSkipVerify = true
-		config.VerifyConnection = func(state tls.ConnectionState) error { return p.VerifyStore(state, c.Now()) }
-	}
-	store, err := etcd.Dial(ctx, etcd.Config{
-		Endpoints: p.StoreEndpoints, TLS: config, Dial: c.dialerOf(p, ServiceStore), Remote: true,
-	})
-	if err != nil {
-		return info, err
-	}
-	defer store.Close()
-	entry, err := store.Get(ctx, identity.ClusterKey)
-	if err != nil {
-		return info, err
-	}
-	info, err = identity.DecodeCluster(entry.Key, entry.Value)
-	if err == nil &&
-		(info.Name != p.Name() || info.ID != p.RealID()) {
-		err = fmt.Errorf("its etcd belongs to cluster %s with ID %d", info.Name, info.ID)
-	}
-	return info, err
 }
 
 // sealOf authenticates the parts of a record that grant access. Endpoints and

@@ -11,6 +11,7 @@ import (
 
 	"causeway/clustermesh/internal/nodelink"
 	"causeway/clustermesh/peering/declaration"
+	"causeway/clustermesh/peering/internal/peerclient"
 	"causeway/clustermesh/peering/internal/peernet"
 	"causeway/clustermesh/peering/internal/rpc"
 	"causeway/clustermesh/peering/peercheck"
@@ -113,7 +114,7 @@ func (c *issuerConn) dialHub(ctx context.Context, own preflight.Side, report fun
 	if err != nil {
 		return fmt.Errorf("the hub %s did not relay a connection to the cluster that issued the token: %w", t.Hub, err)
 	}
-	c.endpoint = anyAgent
+	c.endpoint = peerclient.AnyAgent
 	c.link, err = rpc.NewLink(nodelink.NewConn(secure, t.Cluster))
 	return err
 }
@@ -141,7 +142,7 @@ func (h *Holder) reachThroughHub(ctx context.Context, d declaration.Declaration,
 		return nil, err
 	}
 	dial := func(context.Context, string) (net.Conn, error) { return conn, nil }
-	l, err := h.network.Reach(ctx, dial, pin, []string{anyAgent})
+	l, err := h.network.Reach(ctx, dial, pin, []string{peerclient.AnyAgent})
 	if err != nil {
 		conn.Close()
 	}

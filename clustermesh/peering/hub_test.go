@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"causeway/clustermesh/peering/declaration"
+	"causeway/clustermesh/peering/internal/peerclient"
 	"causeway/clustermesh/peering/preflight"
 	"causeway/clustermesh/peering/records"
 	"causeway/clustermesh/peering/tokens"
@@ -37,10 +38,10 @@ func (n *internet) streamThrough(ctx context.Context, from *site, hub, name, ser
 		}
 	}
 	offered := slices.ContainsFunc(to.node.TransitGuests(), func(g tokens.Guest) bool { return g.Hub == hub })
-	if p := to.record(self); p.Hub() != hub && (service != ServiceAPI || !offered) {
+	if p := to.record(self); p.Hub() != hub && (service != peerclient.ServiceAPI || !offered) {
 		return nil, transit.ErrNoOffer
 	}
-	return dialLoopback(ctx, map[string]string{ServiceAPI: to.endpoint, ServiceStore: to.store}[service])
+	return dialLoopback(ctx, map[string]string{peerclient.ServiceAPI: to.endpoint, peerclient.ServiceStore: to.store}[service])
 }
 
 // newStar connects west and north, which only dial out, with east.
@@ -138,7 +139,7 @@ func TestHubCannotAnswerForTheIssuer(t *testing.T) {
 	wantError(t, err, "did not relay a connection to the cluster that issued the token")
 
 	west.network.DialTransit = func(ctx context.Context, hub, _, name string) (net.Conn, error) {
-		return n.streamThrough(ctx, west, hub, name, ServiceAPI)
+		return n.streamThrough(ctx, west, hub, name, peerclient.ServiceAPI)
 	}
 	_, err = west.connect(token, ConnectOptions{Via: "east"})
 	must(t, err)
@@ -165,7 +166,7 @@ func TestIntroductionsDoNotReachBehindAHub(t *testing.T) {
 	other := newCluster(t, "north", 3)
 	wantError(t, introduce(other.token(tokens.Options{})), "an introduction cannot replace")
 
-	invitation, err := east.client.requestToken(t.Context(), east.peer("west"), "north")
+	invitation, err := requestToken(t.Context(), east.client, east.peer("west"), "north")
 	must(t, err)
 	_, err = other.connect(invitation, ConnectOptions{})
 	wantError(t, err, "an introduction cannot replace")

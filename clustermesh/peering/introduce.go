@@ -10,6 +10,7 @@ import (
 
 	"causeway/clustermesh/internal/nodelink"
 	"causeway/clustermesh/peering/internal/connectlock"
+	"causeway/clustermesh/peering/internal/peerclient"
 	"causeway/clustermesh/peering/internal/rpc"
 	"causeway/clustermesh/peering/preflight"
 	"causeway/clustermesh/peering/records"
@@ -121,7 +122,7 @@ func (by *introduction) connectIntroduced(ctx context.Context, k preflight.Known
 func (by *introduction) tryIntroduced(ctx context.Context, k preflight.KnownPeer) error {
 	name := k.Info.Name
 	var text string
-	err := by.client.call(ctx, by.peer, func(l *rpc.Link) error {
+	err := by.client.Call(ctx, by.peer, func(l *rpc.Link) error {
 		// The introducer makes a request of its own, over an unknown distance.
 		base := rtt.Timeout(joinTimeout, rtt.Max, rtt.Request)
 		ctx, cancel := by.network.WithTimeout(ctx, by.peer.Name(), base, 2)
@@ -199,7 +200,7 @@ func (v *server) Introduce(ctx context.Context, req *rpc.IntroduceRequest) (*rpc
 	if err != nil {
 		return nil, err
 	}
-	text, err := v.client.requestToken(ctx, to, caller.Name())
+	text, err := requestToken(ctx, v.client, to, caller.Name())
 	if err != nil {
 		return nil, rpc.Reject(codes.FailedPrecondition, rpc.Refusal_UNKNOWN, "failed to get a token from cluster %s: %s",
 			to.Name(), err)
@@ -209,10 +210,10 @@ func (v *server) Introduce(ctx context.Context, req *rpc.IntroduceRequest) (*rpc
 
 // requestToken asks a peer for a token for another cluster, and rejects a token
 // that is not the peer's own.
-func (c *peerClient) requestToken(ctx context.Context, to records.Peer, cluster string) (text string, err error) {
-	ctx, cancel := c.network.WithTimeout(ctx, to.Name(), requestTimeout, rtt.Request)
+func requestToken(ctx context.Context, c *peerclient.Client, to records.Peer, cluster string) (text string, err error) {
+	ctx, cancel := c.Network.WithTimeout(ctx, to.Name(), requestTimeout, rtt.Request)
 	defer cancel()
-	err = c.request(ctx, to, func(l *rpc.Link) error {
+	err = c.Request(ctx, to, func(l *rpc.Link) error {
 		resp, err := l.Invite(ctx, &rpc.InviteRequest{Cluster: cluster})
 		text = resp.GetToken()
 		return err

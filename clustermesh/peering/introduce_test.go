@@ -75,7 +75,7 @@ func TestIsolated(t *testing.T) {
 				t.Errorf("want the notice %q in:\n%s", tc.why, e)
 			}
 			// It is not introduced on request either, nor to clusters that join later.
-			err = north.client.call(t.Context(), north.peer("west"), func(l *rpc.Link) error {
+			err = north.client.Call(t.Context(), north.peer("west"), func(l *rpc.Link) error {
 				return second(l.Introduce(t.Context(), &rpc.IntroduceRequest{To: "east"}))
 			})
 			wantError(t, err, "cannot introduce cluster east")
@@ -132,7 +132,7 @@ func TestIntroductionsAreForPeers(t *testing.T) {
 	north := newCluster(t, "north", 3)
 	east.mustConnect(west)
 	for _, to := range []string{"north", "east", "west", "../x", ""} {
-		err := east.client.call(t.Context(), east.peer("west"), func(l *rpc.Link) error {
+		err := east.client.Call(t.Context(), east.peer("west"), func(l *rpc.Link) error {
 			return second(l.Introduce(t.Context(), &rpc.IntroduceRequest{To: to}))
 		})
 		if err == nil {
@@ -140,7 +140,7 @@ func TestIntroductionsAreForPeers(t *testing.T) {
 		}
 	}
 	for _, cluster := range []string{"east", "west", "../x", ""} {
-		err := east.client.call(t.Context(), east.peer("west"), func(l *rpc.Link) error {
+		err := east.client.Call(t.Context(), east.peer("west"), func(l *rpc.Link) error {
 			return second(l.Invite(t.Context(), &rpc.InviteRequest{Cluster: cluster}))
 		})
 		if err == nil {
@@ -149,7 +149,7 @@ func TestIntroductionsAreForPeers(t *testing.T) {
 	}
 	// A token for one cluster is invalid for any other.
 	var text string
-	must(t, east.client.call(t.Context(), east.peer("west"), func(l *rpc.Link) error {
+	must(t, east.client.Call(t.Context(), east.peer("west"), func(l *rpc.Link) error {
 		resp, err := l.Invite(t.Context(), &rpc.InviteRequest{Cluster: "south"})
 		text = resp.GetToken()
 		return err

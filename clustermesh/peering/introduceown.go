@@ -111,7 +111,7 @@ func (h pathsServer) Forward(req *rpc.ForwardRequest, stream meetStream) error {
 	if err := checkTokenOf(caller, req.GetToken()); err != nil {
 		return rpc.Reject(codes.InvalidArgument, rpc.Refusal_UNKNOWN, "%s", err)
 	}
-	err = h.v.client.request(ctx, to, func(l *rpc.Link) error {
+	err = h.v.client.Request(ctx, to, func(l *rpc.Link) error {
 		events, err := rpc.NewPathsClient(l.GRPC).Meet(ctx, &rpc.MeetRequest{Token: req.GetToken()})
 		return receiveMeet(events, err, func(text string) { _ = stream.Send(&rpc.MeetEvent{Text: text}) })
 	})
@@ -151,7 +151,7 @@ func (by *introduction) invite(ctx context.Context, name string) error {
 	if err != nil {
 		return err
 	}
-	err = by.client.call(ctx, by.peer, func(l *rpc.Link) error {
+	err = by.client.Call(ctx, by.peer, func(l *rpc.Link) error {
 		events, err := rpc.NewPathsClient(l.GRPC).Forward(ctx, &rpc.ForwardRequest{To: name, Token: t.String()})
 		return receiveMeet(events, err, by.relayed(name))
 	})
@@ -183,7 +183,7 @@ func (by *introduction) introduceOwnPeers(ctx context.Context) error {
 	if len(req.Peers) == 0 {
 		return nil
 	}
-	err := by.client.call(ctx, by.peer, func(l *rpc.Link) error {
+	err := by.client.Call(ctx, by.peer, func(l *rpc.Link) error {
 		events, err := rpc.NewPathsClient(l.GRPC).MeetPeers(ctx, req)
 		return receiveMeet(events, err, by.relayed(by.peer.Name()))
 	})

@@ -59,9 +59,9 @@ func (k *keyRotator) repairKeys(ctx context.Context, peer string) error {
 func (k *keyRotator) describePeer(
 	ctx context.Context, p records.Peer, covered []string,
 ) (theirs mergeplan.Member, err error) {
-	ctx, cancel := k.client.network.WithTimeout(ctx, p.Name(), requestTimeout, rtt.Request)
+	ctx, cancel := k.client.Network.WithTimeout(ctx, p.Name(), requestTimeout, rtt.Request)
 	defer cancel()
-	err = k.client.call(ctx, p, func(l *rpc.Link) error {
+	err = k.client.Call(ctx, p, func(l *rpc.Link) error {
 		events, err := rpc.NewMergesClient(l.GRPC).Survey(ctx, &rpc.SurveyRequest{Covered: covered, Isolated: true})
 		if err != nil {
 			return err

@@ -13,6 +13,7 @@ import (
 
 	"causeway/clustermesh/internal/nodelink"
 	"causeway/clustermesh/peering/gossipkeys"
+	"causeway/clustermesh/peering/internal/peerclient"
 	"causeway/clustermesh/peering/internal/rpc"
 	"causeway/clustermesh/peering/peerstore"
 	"causeway/clustermesh/peering/records"
@@ -97,7 +98,7 @@ func (c controlServer) Keyring(ctx context.Context, req *rpc.KeyringRequest) (*r
 type ringUpdater struct {
 	*Config
 	records *peerstore.Store
-	client  *peerClient
+	client  *peerclient.Client
 	node    nodeAccess
 }
 
@@ -143,15 +144,15 @@ func (u *ringUpdater) sendRing(ctx context.Context, p records.Peer, req *rpc.Key
 	}
 	// A peer that accepts the connection may pass the step on, over an unknown
 	// distance.
-	step, cancel := u.client.network.WithTimeout(ctx, p.Name(), rtt.Timeout(base, rtt.Max, rtt.Request), 2)
+	step, cancel := u.client.Network.WithTimeout(ctx, p.Name(), rtt.Timeout(base, rtt.Max, rtt.Request), 2)
 	defer cancel()
-	dial, cancel := u.client.network.WithTimeout(step, p.Name(), base, 2)
+	dial, cancel := u.client.Network.WithTimeout(step, p.Name(), base, 2)
 	defer cancel()
-	err := u.client.call(dial, p, func(l *rpc.Link) error {
+	err := u.client.Call(dial, p, func(l *rpc.Link) error {
 		_, err := rpc.NewControlClient(l.GRPC).Keyring(step, req)
 		return err
 	})
-	u.client.handleRejection(step, p, err)
+	u.client.HandleRejection(step, p, err)
 	if errors.Is(err, records.ErrLeft) {
 		return nil
 	}

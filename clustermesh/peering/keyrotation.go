@@ -9,6 +9,7 @@ import (
 
 	"causeway/clustermesh/gossip"
 	"causeway/clustermesh/peering/internal/mergeplan"
+	"causeway/clustermesh/peering/internal/peerclient"
 	"causeway/clustermesh/peering/internal/rpc"
 	"causeway/clustermesh/peering/peerstore"
 	"causeway/internal/wait"
@@ -26,7 +27,7 @@ const (
 type keyRotator struct {
 	*Config
 	records *peerstore.Store
-	client  *peerClient
+	client  *peerclient.Client
 	rings   *ringUpdater
 	merger  *merger
 }

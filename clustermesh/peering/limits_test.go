@@ -114,7 +114,7 @@ func TestStrangersGetNothing(t *testing.T) {
 		"introduce": func(l *rpc.Link) error { return second(l.Introduce(ctx, &rpc.IntroduceRequest{To: "north"})) },
 		"invite":    func(l *rpc.Link) error { return second(l.Invite(ctx, &rpc.InviteRequest{Cluster: "north"})) },
 		"verify": func(l *rpc.Link) error {
-			return east.client.remoteVerify(ctx, l, false, func(peercheck.Check) {})
+			return east.client.RemoteVerify(ctx, l, false, func(peercheck.Check) {})
 		},
 	}
 	for name, call := range calls {

@@ -9,6 +9,7 @@ import (
 
 	"google.golang.org/grpc/codes"
 
+	"causeway/clustermesh/peering/internal/peerclient"
 	"causeway/clustermesh/peering/internal/rpc"
 	"causeway/clustermesh/peering/peerstore"
 	"causeway/clustermesh/peering/records"
@@ -96,7 +97,7 @@ func (h *Holder) rekey(ctx context.Context, p records.Peer) error {
 		if step != rpc.RekeyRequest_ACCEPT && !wait.Sleep(ctx, h.rekeyPause) {
 			return ctx.Err()
 		}
-		err := h.client.requestRekey(ctx, p, step, key)
+		err := requestRekey(ctx, h.client, p, step, key)
 		if err == nil {
 			err = applyRekey(ctx, h.records, p, step, key)
 		}
@@ -109,13 +110,13 @@ func (h *Holder) rekey(ctx context.Context, p records.Peer) error {
 }
 
 // requestRekey retries, because a step may close the link that carries its response.
-func (c *peerClient) requestRekey(
-	ctx context.Context, p records.Peer, step rpc.RekeyRequest_Step, key records.LinkKey,
+func requestRekey(
+	ctx context.Context, c *peerclient.Client, p records.Peer, step rpc.RekeyRequest_Step, key records.LinkKey,
 ) error {
-	ctx, cancel := c.network.WithTimeout(ctx, p.Name(), restrictTimeout, linkTrips+rtt.Request)
+	ctx, cancel := c.Network.WithTimeout(ctx, p.Name(), restrictTimeout, linkTrips+rtt.Request)
 	defer cancel()
 	for {
-		err := c.call(ctx, p, func(l *rpc.Link) error {
+		err := c.Call(ctx, p, func(l *rpc.Link) error {
 			_, err := rpc.NewPathsClient(l.GRPC).Rekey(ctx, &rpc.RekeyRequest{Step: step, Key: transitKeyOf(key)})
 			return err
 		})

@@ -10,6 +10,7 @@ import (
 	"causeway/clustermesh/gossip"
 	"causeway/clustermesh/internal/nodelink"
 	"causeway/clustermesh/peering/addressplan"
+	"causeway/clustermesh/peering/internal/peerclient"
 	"causeway/clustermesh/peering/internal/rpc"
 	"causeway/clustermesh/peering/peercheck"
 	"causeway/clustermesh/peering/peerstore"
@@ -100,7 +101,7 @@ type signCall struct {
 const networksPerMessage = 500
 
 // agentMethods answers a CA holder from this agent's Config.
-func agentMethods(local *localCluster, auth *nodelink.Authenticator, client *peerClient, d *Decisions) rpc.LocalHandler {
+func agentMethods(local *localCluster, auth *nodelink.Authenticator, client *peerclient.Client, d *Decisions) rpc.LocalHandler {
 	admit := func(c nodelink.Caller, method string) error {
 		if !c.HasCAKey && (c.Node == "" || method != methodIntents) {
 			return rpc.Reject(codes.PermissionDenied, rpc.Refusal_UNKNOWN,
@@ -121,7 +122,7 @@ func agentMethods(local *localCluster, auth *nodelink.Authenticator, client *pee
 		}),
 		methodNetworks: rpc.Method(local.serveNetworks),
 		methodKnown: rpc.Method(func(_ context.Context, peer string, send func(any)) error {
-			send(client.endpointsOf(records.Peer{Cluster: identity.ClusterInfo{Name: peer}}))
+			send(client.EndpointsOf(records.Peer{Cluster: identity.ClusterInfo{Name: peer}}))
 			return nil
 		}),
 		methodVerify: rpc.Method(func(ctx context.Context, c verifyCall, send func(any)) error {

@@ -12,6 +12,7 @@ import (
 
 	"causeway/clustermesh/internal/nodelink"
 	"causeway/clustermesh/peering/internal/hostport"
+	"causeway/clustermesh/peering/internal/peerclient"
 	"causeway/clustermesh/peering/internal/peernet"
 	"causeway/clustermesh/peering/internal/rpc"
 	"causeway/clustermesh/peering/peercheck"
@@ -97,7 +98,7 @@ func (v *server) locateOther(ctx context.Context, caller records.Peer, name stri
 type locator struct {
 	*Config
 	records *peerstore.Store
-	client  *peerClient
+	client  *peerclient.Client
 	network *peernet.Network
 }
 
@@ -158,7 +159,7 @@ func (r *locator) locate(
 	}
 	ctx, cancel := r.network.WithTimeout(ctx, p.Name(), locateTimeout, trips)
 	defer cancel()
-	err = r.client.call(ctx, p, func(l *rpc.Link) (err error) {
+	err = r.client.Call(ctx, p, func(l *rpc.Link) (err error) {
 		advertised, err = l.Locate(ctx, req)
 		return err
 	})
@@ -167,7 +168,7 @@ func (r *locator) locate(
 
 // updateEndpoints updates a record whose endpoints are dialed from here.
 func (r *locator) updateEndpoints(ctx context.Context, p *records.Peer, advertised *rpc.LocateResponse) error {
-	pin, err := pinOf(*p)
+	pin, err := peerclient.PinOf(*p)
 	if err != nil {
 		return err
 	}

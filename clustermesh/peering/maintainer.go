@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"causeway/clustermesh/gossip"
+	"causeway/clustermesh/peering/internal/peerclient"
 	"causeway/clustermesh/peering/internal/rpc"
 	"causeway/clustermesh/peering/peerstore"
 	"causeway/clustermesh/peering/records"
@@ -18,7 +19,7 @@ type recordMaintainer struct {
 	*Config
 	node    nodeAccess
 	records *peerstore.Store
-	client  *peerClient
+	client  *peerclient.Client
 	locator *locator
 	paths   *pathChanger
 	rotator *keyRotator

@@ -13,6 +13,7 @@ import (
 	"causeway/clustermesh/internal/nodelink"
 	"causeway/clustermesh/peering/internal/connectlock"
 	"causeway/clustermesh/peering/internal/mergeplan"
+	"causeway/clustermesh/peering/internal/peerclient"
 	"causeway/clustermesh/peering/internal/rpc"
 	"causeway/clustermesh/peering/peerstore"
 	"causeway/clustermesh/peering/preflight"
@@ -44,7 +45,7 @@ type merger struct {
 	*Config
 	node      nodeAccess
 	records   *peerstore.Store
-	client    *peerClient
+	client    *peerclient.Client
 	rings     *ringUpdater
 	connector *connector
 	pending   *pendingMerges
@@ -300,7 +301,7 @@ func (m *merger) connectPair(ctx context.Context, peer string, next mergeplan.Pa
 	if next.To != peer {
 		req.Via = peer // this cluster may have no path to the other
 	}
-	err = m.client.call(ctx, by.peer, func(l *rpc.Link) error {
+	err = m.client.Call(ctx, by.peer, func(l *rpc.Link) error {
 		events, err := rpc.NewPathsClient(l.GRPC).MeetPeers(ctx, req)
 		return receiveMeet(events, err, func(text string) {
 			p.report(Event{Stage: StageMerge, Peer: peer, Text: fmt.Sprintf("in %s: %s", via, text), Notice: true})

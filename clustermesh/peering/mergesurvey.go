@@ -216,13 +216,13 @@ func (m *merger) surveyPeer(
 ) {
 	call, cancel := context.WithCancel(ctx)
 	defer cancel()
-	dial, stop := m.client.network.WithTimeout(call, p.Name(), requestTimeout, rtt.Request)
+	dial, stop := m.client.Network.WithTimeout(call, p.Name(), requestTimeout, rtt.Request)
 	defer stop()
-	timeout := m.client.network.Timeout(p.Name(), joinTimeout, rtt.Request)
+	timeout := m.client.Network.Timeout(p.Name(), joinTimeout, rtt.Request)
 	silent := time.AfterFunc(timeout, cancel)
 	defer silent.Stop()
 	responded := false
-	err := m.client.call(dial, p, func(l *rpc.Link) error {
+	err := m.client.Call(dial, p, func(l *rpc.Link) error {
 		err := requestSurvey(call, l, req, func(c *rpc.Member) error {
 			responded = true
 			silent.Stop()

@@ -17,6 +17,7 @@ import (
 
 	"causeway/clustermesh/peering/declaration"
 	"causeway/clustermesh/peering/internal/hostport"
+	"causeway/clustermesh/peering/internal/peerclient"
 	"causeway/clustermesh/peering/internal/peeringtest"
 	"causeway/clustermesh/peering/internal/rpc"
 	"causeway/clustermesh/peering/preflight"
@@ -98,7 +99,7 @@ func (n *internet) add(name string, id identity.ClusterID, options ...func(*site
 		}
 		c.DialTransit = func(ctx context.Context, to, service, address string) (net.Conn, error) {
 			if service == string(transit.Onward) {
-				return n.streamThrough(ctx, s, to, address, ServiceAPI)
+				return n.streamThrough(ctx, s, to, address, peerclient.ServiceAPI)
 			} else if p := s.record(to); p.Hub() != "" {
 				return n.streamThrough(ctx, s, p.Hub(), to, service)
 			}
@@ -186,7 +187,7 @@ func (n *internet) stream(ctx context.Context, from *site, name, service string)
 	if !accepts(here, there) || !accepts(there, here) || (!dials(here, to) && !dials(there, from)) {
 		return nil, errors.New("no link")
 	}
-	return dialLoopback(ctx, map[string]string{ServiceAPI: to.endpoint, ServiceStore: to.store}[service])
+	return dialLoopback(ctx, map[string]string{peerclient.ServiceAPI: to.endpoint, peerclient.ServiceStore: to.store}[service])
 }
 
 func (s *site) transitWith(peer string) *records.Transit {
@@ -439,7 +440,7 @@ func TestRevocationReplacesTheLinkKey(t *testing.T) {
 	}
 	wantPath(t, east, west, records.ChooseTransit)
 	// Every node has the certificate, which alone must not change the key.
-	err := west.node.client.call(t.Context(), here, func(l *rpc.Link) error {
+	err := west.node.client.Call(t.Context(), here, func(l *rpc.Link) error {
 		_, err := rpc.NewPathsClient(l.GRPC).Rekey(t.Context(), &rpc.RekeyRequest{
 			Step: rpc.RekeyRequest_ONLY, Key: transitKeyOf(records.NewLinkKey(here.Transit.Keys)),
 		})

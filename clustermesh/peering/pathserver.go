@@ -86,14 +86,6 @@ func (h pathsServer) Depart(req *rpc.LeaveRequest, stream grpc.ServerStreamingSe
 	return h.v.leave(stream.Context(), p, req.GetUndo())
 }
 
-func depart(ctx context.Context, l *rpc.Link, req *rpc.LeaveRequest) error {
-	stream, err := rpc.NewPathsClient(l.GRPC).Depart(ctx, req)
-	if err == nil {
-		_, err = stream.Recv()
-	}
-	return err
-}
-
 // adoptJoinerKeys adopts the gossip keys of a joiner that leads. If that fails, it removes
 // the joiner's record again.
 func (v *server) adoptJoinerKeys(ctx context.Context, local *localCluster, joiner string, keys [][]byte) error {

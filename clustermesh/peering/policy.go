@@ -18,11 +18,11 @@ func (v *server) Policy(ctx context.Context, req *rpc.PolicyMessage) (*rpc.Polic
 	return &rpc.PolicyMessage{Json: answer}, err
 }
 
-// requestPolicy implements [Service.AskPolicy].
-func (c *peerClient) requestPolicy(ctx context.Context, peer records.Peer, question []byte) (answer []byte, err error) {
-	ctx, cancel := c.network.WithTimeout(ctx, peer.Name(), requestTimeout, rtt.Request)
+// AskPolicy sends a network policy query to a peer.
+func (s *Service) AskPolicy(ctx context.Context, peer records.Peer, question []byte) (answer []byte, err error) {
+	ctx, cancel := s.network.WithTimeout(ctx, peer.Name(), requestTimeout, rtt.Request)
 	defer cancel()
-	err = c.requestNode(ctx, peer, func(l *rpc.Link) error {
+	err = s.client.RequestNode(ctx, peer, func(l *rpc.Link) error {
 		m, err := l.Policy(ctx, &rpc.PolicyMessage{Json: question})
 		answer = m.GetJson()
 		return err

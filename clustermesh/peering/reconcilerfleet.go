@@ -94,7 +94,7 @@ func (in Introductions) From(ctx context.Context, introducer string) (all []decl
 	ctx, cancel := h.network.WithTimeout(ctx, introducer, pairTimeout, rtt.Request)
 	defer cancel()
 	var resp *rpc.FleetResponse
-	err = h.client.call(ctx, p.Peer, func(l *rpc.Link) (err error) {
+	err = h.client.Call(ctx, p.Peer, func(l *rpc.Link) (err error) {
 		resp, err = rpc.NewFleetClient(l.GRPC).List(ctx, &rpc.FleetRequest{})
 		return err
 	})

@@ -98,7 +98,7 @@ func (r *Reconciler) diagnose(ctx context.Context, t *declarationState, p record
 		return declaration.NewStanding(declaration.ReasonPeerCAChanged, "a cluster with the shared secret and the new CA %s claims to be %s: "+
 			"if it was rebuilt, %s", newCA, t.Peer, records.HowToReplace(t.Peer, pinned))
 	case !t.unpairedSince.IsZero() && r.h.Now().Sub(t.unpairedSince) > unpairedGrace:
-		r.h.client.handleRejection(ctx, p, records.ErrLeft)
+		r.h.client.HandleRejection(ctx, p, records.ErrLeft)
 		return declaration.NewStanding(declaration.ReasonConnecting,
 			"cluster %s no longer has a record of this cluster: reconnecting", t.Peer)
 	case !errors.Is(cause, nodelink.ErrOtherCA):

@@ -206,7 +206,7 @@ func (m *recordMaintainer) renew(ctx context.Context, name string) error {
 		return err
 	}
 	var resp *rpc.RenewResponse
-	err = m.client.request(ctx, p.Peer, func(l *rpc.Link) (err error) {
+	err = m.client.Request(ctx, p.Peer, func(l *rpc.Link) (err error) {
 		resp, err = l.Renew(ctx, &rpc.RenewRequest{Request: request})
 		return err
 	})

@@ -147,7 +147,7 @@ func (r readdresser) isHealthy(ctx context.Context, p records.Peer) bool {
 		return false
 	}
 	client := c.connector.client
-	return client.call(ctx, p, func(l *rpc.Link) error { return client.remoteVerify(ctx, l, false, discardCheck) }) == nil
+	return client.Call(ctx, p, func(l *rpc.Link) error { return client.RemoteVerify(ctx, l, false, discardCheck) }) == nil
 }
 
 // learnAddresses updates both clusters' records, and returns this cluster's.

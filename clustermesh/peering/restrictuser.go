@@ -97,7 +97,7 @@ func (h *Holder) restrictUser(ctx context.Context, p records.Peer, last bool) er
 		}
 	}
 	var resp *rpc.RestrictResponse
-	err = h.client.request(ctx, p, func(l *rpc.Link) (err error) {
+	err = h.client.Request(ctx, p, func(l *rpc.Link) (err error) {
 		resp, err = rpc.NewControlClient(l.GRPC).Restrict(ctx, &rpc.RestrictRequest{Request: request})
 		return err
 	})
@@ -143,7 +143,7 @@ func (h *Holder) check(ctx context.Context, of records.Peer) error {
 		if err != nil || !found || p.State == records.Left {
 			return err
 		}
-		err = h.client.request(ctx, p.Peer, func(l *rpc.Link) error {
+		err = h.client.Request(ctx, p.Peer, func(l *rpc.Link) error {
 			_, err := l.Report(ctx, &rpc.ReportRequest{})
 			return err
 		})

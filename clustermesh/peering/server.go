@@ -12,6 +12,7 @@ import (
 
 	"causeway/clustermesh/internal/nodelink"
 	"causeway/clustermesh/peering/internal/coalesce"
+	"causeway/clustermesh/peering/internal/peerclient"
 	"causeway/clustermesh/peering/internal/peernet"
 	"causeway/clustermesh/peering/internal/rpc"
 	"causeway/clustermesh/peering/peercheck"
@@ -35,7 +36,7 @@ type server struct {
 	network   *peernet.Network
 	records   *peerstore.Store
 	tokens    *tokens.Store
-	client    *peerClient
+	client    *peerclient.Client
 	locator   *locator
 	rings     *ringUpdater
 	connector *connector

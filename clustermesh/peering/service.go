@@ -13,6 +13,7 @@ import (
 
 	"causeway/clustermesh/internal/nodelink"
 	"causeway/clustermesh/peering/addressplan"
+	"causeway/clustermesh/peering/internal/peerclient"
 	"causeway/clustermesh/peering/internal/peernet"
 	"causeway/clustermesh/peering/internal/rpc"
 	"causeway/clustermesh/peering/peercheck"
@@ -22,8 +23,19 @@ import (
 	"causeway/identity"
 	"causeway/identity/pki"
 	"causeway/internal/problem"
+	"causeway/internal/wait/rtt"
 	"causeway/kvstore/etcd"
 	"causeway/tunnel/transit"
+)
+
+const (
+	// requestTimeout limits a request to a peer.
+	requestTimeout = 3 * time.Second
+	// maintenanceTrips covers a request to a peer, and the probes or further
+	// requests that follow from it.
+	maintenanceTrips = 3 * rtt.Request
+	// maxVerifyTimeout limits a round of checks requested by a peer, at any distance.
+	maxVerifyTimeout = 100 * time.Second
 )
 
 // Service serves the peering API on a node and runs locally requested peering
@@ -41,7 +53,7 @@ type Service struct {
 	records      *peerstore.Store
 	nodes        *nodePoller
 	tokens       *tokens.Store
-	client       *peerClient
+	client       *peerclient.Client
 	flows        *nodelink.FlowClient
 	renewer      *renewer
 	locator      *locator
@@ -101,8 +113,9 @@ func newService(cfg Config, r role) *Service {
 	s.Decisions = &Decisions{Config: c, role: r, records: s.records, nodes: s.nodes, memory: peerstore.NewMemory()}
 	s.Decisions.collect = s.nodes.collectIntents
 	s.tokens = &tokens.Store{Env: &c.Env}
-	s.client = &peerClient{
-		Config: c, network: s.network, auth: s.auth, keys: r, node: r, handleRejection: r.handleRejection,
+	s.client = &peerclient.Client{
+		Env: &c.Env, Network: s.network, Auth: s.auth, Known: c.known,
+		ProofCert: r.proofCert, DialTransit: r.dialTransit, HandleRejection: r.handleRejection,
 	}
 	s.flows = &nodelink.FlowClient{Auth: s.auth, Dialer: s.network.Dialer(s.network.DialTCP), Open: openFlows}
 	s.renewer = &renewer{Config: c, network: s.network, records: s.records, request: r.renew}
@@ -119,7 +132,7 @@ func newService(cfg Config, r role) *Service {
 	s.connector.merger = s.merger
 	s.rotator = &keyRotator{Config: c, records: s.records, client: s.client, rings: s.rings, merger: s.merger}
 	s.disconnector = &disconnector{
-		Config: c, records: s.records, client: s.client, decisions: s.Decisions, notifyTimeout: notifyTimeout,
+		Config: c, node: r, records: s.records, client: s.client, decisions: s.Decisions, notifyTimeout: notifyTimeout,
 	}
 	s.paths = &pathChanger{Config: c, node: r, nodes: s.nodes, records: s.records, client: s.client}
 	s.api = &server{
@@ -267,21 +280,10 @@ func (s *Service) FinishRestore(ctx context.Context) error {
 	return s.records.FinishRestore(ctx)
 }
 
-// Ask requests a peer's view of the connection. It returns ErrLeft if the peer
-// has disconnected this cluster.
-func (s *Service) Ask(ctx context.Context, peer records.Peer) (report Report, err error) {
-	return s.client.requestReport(ctx, peer)
-}
-
 // AskChecks asks a peer to run each connectivity check against this cluster
 // once, and passes the results to report.
 func (s *Service) AskChecks(ctx context.Context, peer records.Peer, report func(peercheck.Check)) error {
-	return s.client.requestNode(ctx, peer, func(l *rpc.Link) error { return s.client.remoteVerify(ctx, l, false, report) })
-}
-
-// AskPolicy sends a network policy query to a peer.
-func (s *Service) AskPolicy(ctx context.Context, peer records.Peer, question []byte) (answer []byte, err error) {
-	return s.client.requestPolicy(ctx, peer, question)
+	return s.client.RequestNode(ctx, peer, func(l *rpc.Link) error { return s.client.RemoteVerify(ctx, l, false, report) })
 }
 
 // AskNodeFlows sends a flow request to an agent of this cluster, at host:port,
@@ -296,7 +298,7 @@ func (s *Service) AskNodeFlows(
 // AskPeerFlows is AskNodeFlows for a peer, any of whose agents responds.
 func (s *Service) AskPeerFlows(ctx context.Context, p records.Peer, request []byte, receive func(item []byte) error) error {
 	dial := func(ctx context.Context, options ...grpc.DialOption) (*nodelink.Conn, error) {
-		return s.client.dialFlows(ctx, p, options...)
+		return s.client.DialFlows(ctx, p, options...)
 	}
 	return s.flows.ReadPeer(ctx, p.User+" "+p.Name(), s.RTT(p.Name()), request, receive, dial)
 }
@@ -310,7 +312,7 @@ func (s *Service) DialEtcdProxy(ctx context.Context, node, endpoint string) (net
 // StoreDialer returns the dialer for a peer's etcd. It remains valid while the
 // record's path does not change.
 func (s *Service) StoreDialer(p records.Peer) DialFunc {
-	return s.network.Measured(p.Name(), s.client.dialerOf(p, ServiceStore))
+	return s.network.Measured(p.Name(), s.client.DialerOf(p, peerclient.ServiceStore))
 }
 
 // RTT returns the round-trip time to a peer, or 0 if none has been measured.

@@ -14,6 +14,7 @@ import (
 
 	"causeway/clustermesh/internal/nodelink"
 	"causeway/clustermesh/peering/declaration"
+	"causeway/clustermesh/peering/internal/peerclient"
 	"causeway/clustermesh/peering/internal/rpc"
 	"causeway/clustermesh/peering/peercheck"
 	"causeway/clustermesh/peering/peerstore"
@@ -73,7 +74,7 @@ type pathChanger struct {
 	node    nodeAccess
 	nodes   *nodePoller
 	records *peerstore.Store
-	client  *peerClient
+	client  *peerclient.Client
 	// declared returns the path that a peer's Declaration asks for. It may be nil.
 	declared func(ctx context.Context, peer string) records.PathChoice
 }
@@ -106,7 +107,7 @@ func (c *pathSwitch) plan(ctx context.Context, name string) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
 	var resp *rpc.PathPlanResponse
-	err = c.client.request(ctx, c.peer, func(l *rpc.Link) (err error) {
+	err = c.client.Request(ctx, c.peer, func(l *rpc.Link) (err error) {
 		resp, err = rpc.NewPathChangesClient(l.GRPC).Plan(ctx, &rpc.PathPlanRequest{})
 		return err
 	})
@@ -309,9 +310,9 @@ func (c *pathSwitch) prepare(ctx context.Context, id string, to records.PathChoi
 	})
 }
 
-// onLink is peerClient.call, but leaves the errors of use as they are.
+// onLink is [peerclient.Client.Call], but leaves the errors of use as they are.
 func (c *pathSwitch) onLink(ctx context.Context, p records.Peer, use func(*rpc.Link) error) (err error) {
-	failed := c.client.call(ctx, p, func(l *rpc.Link) error {
+	failed := c.client.Call(ctx, p, func(l *rpc.Link) error {
 		err = use(l)
 		return nil
 	})
@@ -471,7 +472,7 @@ func (c *pathSwitch) commit(ctx context.Context, l *rpc.Link, p records.Peer) er
 func (c *pathSwitch) rollBack(ctx context.Context, p records.Peer, id string) {
 	c.info(StageUndo, "returning to the %s path", c.peer.Choice())
 	var both sync.WaitGroup
-	ctx, cancel := c.client.network.WithTimeout(context.WithoutCancel(ctx), p.Name(), rollbackTimeout, rtt.Request)
+	ctx, cancel := c.client.Network.WithTimeout(context.WithoutCancel(ctx), p.Name(), rollbackTimeout, rtt.Request)
 	defer cancel()
 	if p.Changing(id) {
 		both.Go(func() {

@@ -151,7 +151,7 @@ func TestResponderGuardsItsRecords(t *testing.T) {
 	north.mustConnect(east.cluster)
 	send := func(from *Service, req *rpc.PathStepRequest) error {
 		req.Id = "change"
-		return from.client.call(t.Context(), west.peer("east"), func(l *rpc.Link) error {
+		return from.client.Call(t.Context(), west.peer("east"), func(l *rpc.Link) error {
 			_, err := from.paths.step(t.Context(), l, req, nil, nil)
 			return err
 		})

@@ -86,7 +86,7 @@ func (c *pathChanger) settle(ctx context.Context, p records.Peer) error {
 		req.Step = rpc.PathStepRequest_ABORT
 	}
 	// This leaves a Relocate time to act without the peer's response.
-	asking, cancel := c.client.network.WithTimeout(ctx, p.Name(), locateTimeout, rtt.Request)
+	asking, cancel := c.client.Network.WithTimeout(ctx, p.Name(), locateTimeout, rtt.Request)
 	defer cancel()
 	state, err := c.stepOnEitherPath(asking, p, req)
 	if err != nil {
@@ -135,7 +135,7 @@ func (c *pathChanger) stepOnEitherPath(
 		err   error
 	}
 	results, ok := hedge.First(ctx, routes, func(ctx context.Context, p records.Peer) (r result, ok bool) {
-		r.err = c.client.call(ctx, p, func(l *rpc.Link) (err error) {
+		r.err = c.client.Call(ctx, p, func(l *rpc.Link) (err error) {
 			r.state, err = c.step(ctx, l, req, nil, nil)
 			return err
 		})
