@@ -15,6 +15,8 @@ import (
 
 	"causeway/clustermesh/peering/addressplan"
 	"causeway/clustermesh/peering/internal/connectlock"
+	"causeway/clustermesh/peering/internal/hostport"
+	"causeway/clustermesh/peering/internal/locate"
 	"causeway/clustermesh/peering/internal/peerclient"
 	"causeway/clustermesh/peering/internal/peernet"
 	"causeway/clustermesh/peering/internal/rpc"
@@ -76,7 +78,7 @@ type connector struct {
 	tokens  *tokens.Store
 	client  *peerclient.Client
 	merger  *merger
-	locator *locator
+	locator *locate.Locator
 }
 
 // connect implements [Service.Connect].
@@ -333,7 +335,7 @@ func (c *connect) describeIssuer(ctx context.Context) (*rpc.LookResponse, error)
 		return nil, err
 	}
 	if slices.Contains(c.token.Transit, c.endpoint) { // it may come from a Peering, or be outdated
-		c.issuer.Exposure.Transit = merged([]string{c.endpoint}, c.issuer.Exposure.Transit)
+		c.issuer.Exposure.Transit = hostport.Merged([]string{c.endpoint}, c.issuer.Exposure.Transit)
 	}
 	c.request = resp.GetRequest()
 	c.agreeOnIntroductions(!resp.GetIsolated())

@@ -227,7 +227,7 @@ func FuzzAnswers(f *testing.F) {
 					t.Errorf("a side that can be read is refused: %v", err)
 				}
 			}
-			_ = (&trial{issuerConn: c.issuerConn, own: own}).reportProbes(look, discardCheck)
+			_ = (&trial{issuerConn: c.issuerConn, own: own}).reportProbes(look, peercheck.Discard)
 		}
 		if proto.Unmarshal(resp, join) == nil {
 			if err := c.buildRecord(join, nil, "peer-west-aaaaaaaa"); err == nil {

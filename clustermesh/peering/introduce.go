@@ -184,14 +184,10 @@ func (v *server) authorizeIntroduction(ctx context.Context, name string) (_, _ r
 	if err != nil {
 		return records.Peer{}, records.Peer{}, v.localFailure(err)
 	}
-	if !found || !mayIntroduce(caller.Peer, to.Peer) {
+	if !found || !records.MayIntroduce(caller.Peer, to.Peer) {
 		return records.Peer{}, records.Peer{}, rpc.Reject(codes.FailedPrecondition, rpc.Refusal_UNKNOWN, "cannot introduce cluster %s", name)
 	}
 	return caller.Peer, to.Peer, nil
-}
-
-func mayIntroduce(a, b records.Peer) bool {
-	return a.Name() != b.Name() && a.Introduces() && b.Introduces()
 }
 
 // Introduce obtains a token from another peer on the caller's behalf.

@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"causeway/clustermesh/gossip"
+	"causeway/clustermesh/peering/internal/locate"
 	"causeway/clustermesh/peering/internal/peerclient"
 	"causeway/clustermesh/peering/internal/rpc"
 	"causeway/clustermesh/peering/peerstore"
@@ -20,7 +21,7 @@ type recordMaintainer struct {
 	node    nodeAccess
 	records *peerstore.Store
 	client  *peerclient.Client
-	locator *locator
+	locator *locate.Locator
 	paths   *pathChanger
 	rotator *keyRotator
 }
@@ -39,7 +40,7 @@ func (m *recordMaintainer) relocate(ctx context.Context, name string) error {
 	if local, err := m.node.describe(ctx); err == nil {
 		own.Transit, own.Endpoints = local.ownTransit(), local.ownEndpoints()
 	}
-	return errors.Join(unsettled, m.locator.relocate(ctx, name, own, nil))
+	return errors.Join(unsettled, m.locator.Relocate(ctx, name, own, nil))
 }
 
 func (m *recordMaintainer) restore(ctx context.Context, peers []records.Peer) error {

@@ -318,7 +318,7 @@ func (by *introduction) introduceVia(ctx context.Context, name string) {
 	if validate.Name("cluster", name) != nil {
 		return
 	}
-	if p, found, _ := by.records.Get(ctx, name); found && mayIntroduce(by.peer, p.Peer) {
+	if p, found, _ := by.records.Get(ctx, name); found && records.MayIntroduce(by.peer, p.Peer) {
 		by.peer = p.Peer
 	}
 }

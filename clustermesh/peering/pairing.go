@@ -18,6 +18,7 @@ import (
 	"causeway/clustermesh/peering/addressplan"
 	"causeway/clustermesh/peering/declaration"
 	"causeway/clustermesh/peering/internal/connectlock"
+	"causeway/clustermesh/peering/internal/hostport"
 	"causeway/clustermesh/peering/internal/rpc"
 	"causeway/clustermesh/peering/records"
 	"causeway/clustermesh/peering/tokens"
@@ -270,10 +271,10 @@ func (h *Holder) pairWith(
 		if t.Hub != "" {
 			return use(server.authority, resp)
 		} else if slices.Contains(d.TransitAddresses(), l.Endpoint) {
-			t.SetEndpoints(t.Endpoints, nil, merged([]string{l.Endpoint}, t.Transit))
+			t.SetEndpoints(t.Endpoints, nil, hostport.Merged([]string{l.Endpoint}, t.Transit))
 		} else {
-			t.SetEndpoints(merged([]string{l.TLS.RemoteAddr().String()}, t.Endpoints), nil,
-				merged(d.TransitAddresses(), t.Transit))
+			t.SetEndpoints(hostport.Merged([]string{l.TLS.RemoteAddr().String()}, t.Endpoints), nil,
+				hostport.Merged(d.TransitAddresses(), t.Transit))
 		}
 		resp.Token = t.String()
 	}

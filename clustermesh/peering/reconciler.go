@@ -200,7 +200,7 @@ func (r *Reconciler) check(ctx context.Context, t *declarationState, p records.P
 	// A new address in the spec restores a link that has lost all others.
 	if p.Transit != nil && hostport.CheckList(t.TransitAddresses()) == nil && t.Version != t.applied {
 		if fresh := hostport.Except(t.TransitAddresses(), p.Transit.Addresses); len(fresh) == 0 ||
-			r.h.locator.addTransit(ctx, p, fresh, true) == nil {
+			r.h.locator.AddTransit(ctx, p, fresh, true) == nil {
 			t.applied = t.Version
 		}
 	}

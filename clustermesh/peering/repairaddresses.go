@@ -11,6 +11,7 @@ import (
 	"causeway/clustermesh/peering/declaration"
 	"causeway/clustermesh/peering/internal/hostport"
 	"causeway/clustermesh/peering/internal/rpc"
+	"causeway/clustermesh/peering/peercheck"
 	"causeway/clustermesh/peering/preflight"
 	"causeway/clustermesh/peering/records"
 	"causeway/internal/wait/rtt"
@@ -143,11 +144,11 @@ func (r readdresser) isHealthy(ctx context.Context, p records.Peer) bool {
 	ctx, cancel := c.withTimeout(ctx, healthyTimeout, verifyTrips)
 	defer cancel()
 
-	if c.local.Verify(ctx, p, false, discardCheck) != nil {
+	if c.local.Verify(ctx, p, false, peercheck.Discard) != nil {
 		return false
 	}
 	client := c.connector.client
-	return client.Call(ctx, p, func(l *rpc.Link) error { return client.RemoteVerify(ctx, l, false, discardCheck) }) == nil
+	return client.Call(ctx, p, func(l *rpc.Link) error { return client.RemoteVerify(ctx, l, false, peercheck.Discard) }) == nil
 }
 
 // learnAddresses updates both clusters' records, and returns this cluster's.
@@ -160,7 +161,7 @@ func (r readdresser) learnAddresses(ctx context.Context, p records.Peer) (_ reco
 		err = r.tryTransit(ctx, p)
 	} else {
 		own := &rpc.LocateRequest{Endpoints: c.local.ownEndpoints()}
-		err = c.connector.locator.relocate(ctx, p.Name(), own, c.token.Endpoints)
+		err = c.connector.locator.Relocate(ctx, p.Name(), own, c.token.Endpoints)
 	}
 	if err != nil {
 		return p, err
@@ -188,11 +189,11 @@ func (r readdresser) tryTransit(ctx context.Context, p records.Peer) error {
 	c.undo = append(c.undo, func(ctx context.Context) error {
 		return c.connector.records.Update(ctx, p, func(p *records.Peer) {
 			if p.Transit != nil {
-				p.Transit.Addresses = merged(earlier, hostport.Except(p.Transit.Addresses, fresh))
+				p.Transit.Addresses = hostport.Merged(earlier, hostport.Except(p.Transit.Addresses, fresh))
 			}
 		})
 	})
-	return c.connector.locator.addTransit(ctx, p, fresh, true)
+	return c.connector.locator.AddTransit(ctx, p, fresh, true)
 }
 
 // followSpec looks for an unreachable direct peer at the endpoints in its Peering that its
@@ -210,7 +211,7 @@ func (r *Reconciler) followSpec(ctx context.Context, d declaration.Declaration, 
 		own.Endpoints = local.ownEndpoints()
 	}
 
-	if err := r.h.locator.relocate(ctx, p.Name(), own, fresh); err != nil {
+	if err := r.h.locator.Relocate(ctx, p.Name(), own, fresh); err != nil {
 		r.h.Log.Debug("a peer does not respond at its declared endpoints", "peer", p.Name(), "error", err)
 	}
 }

@@ -12,6 +12,7 @@ import (
 
 	"causeway/clustermesh/internal/nodelink"
 	"causeway/clustermesh/peering/internal/coalesce"
+	"causeway/clustermesh/peering/internal/locate"
 	"causeway/clustermesh/peering/internal/peerclient"
 	"causeway/clustermesh/peering/internal/peernet"
 	"causeway/clustermesh/peering/internal/rpc"
@@ -37,7 +38,7 @@ type server struct {
 	records   *peerstore.Store
 	tokens    *tokens.Store
 	client    *peerclient.Client
-	locator   *locator
+	locator   *locate.Locator
 	rings     *ringUpdater
 	connector *connector
 	merger    *merger

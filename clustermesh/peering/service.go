@@ -13,6 +13,7 @@ import (
 
 	"causeway/clustermesh/internal/nodelink"
 	"causeway/clustermesh/peering/addressplan"
+	"causeway/clustermesh/peering/internal/locate"
 	"causeway/clustermesh/peering/internal/peerclient"
 	"causeway/clustermesh/peering/internal/peernet"
 	"causeway/clustermesh/peering/internal/rpc"
@@ -56,7 +57,7 @@ type Service struct {
 	client       *peerclient.Client
 	flows        *nodelink.FlowClient
 	renewer      *renewer
-	locator      *locator
+	locator      *locate.Locator
 	rings        *ringUpdater
 	rotator      *keyRotator
 	connector    *connector
@@ -119,7 +120,7 @@ func newService(cfg Config, r role) *Service {
 	}
 	s.flows = &nodelink.FlowClient{Auth: s.auth, Dialer: s.network.Dialer(s.network.DialTCP), Open: openFlows}
 	s.renewer = &renewer{Config: c, network: s.network, records: s.records, request: r.renew}
-	s.locator = &locator{Config: c, records: s.records, client: s.client, network: s.network}
+	s.locator = &locate.Locator{Env: &c.Env, Records: s.records, Client: s.client, Network: s.network}
 	s.rings = &ringUpdater{Config: c, records: s.records, client: s.client, node: r}
 	s.connector = &connector{
 		keys: r, node: r, network: s.network, records: s.records, tokens: s.tokens, client: s.client,

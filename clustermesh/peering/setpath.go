@@ -14,6 +14,7 @@ import (
 
 	"causeway/clustermesh/internal/nodelink"
 	"causeway/clustermesh/peering/declaration"
+	"causeway/clustermesh/peering/internal/hostport"
 	"causeway/clustermesh/peering/internal/peerclient"
 	"causeway/clustermesh/peering/internal/rpc"
 	"causeway/clustermesh/peering/peercheck"
@@ -189,7 +190,7 @@ func (c *pathSwitch) applyDeclarations(theirs records.PathChoice) error {
 	}
 	o.Path = path
 	if o.declaration != nil {
-		c.other.Exposure.Transit = merged(o.declaration.TransitAddresses(), c.other.Exposure.Transit)
+		c.other.Exposure.Transit = hostport.Merged(o.declaration.TransitAddresses(), c.other.Exposure.Transit)
 	}
 	return nil
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"causeway/clustermesh/internal/nodelink"
+	"causeway/clustermesh/peering/internal/locate"
 	"causeway/clustermesh/peering/internal/rpc"
 	"causeway/clustermesh/peering/peercheck"
 	"causeway/clustermesh/peering/peerstore"
@@ -86,7 +87,7 @@ func (c *pathChanger) settle(ctx context.Context, p records.Peer) error {
 		req.Step = rpc.PathStepRequest_ABORT
 	}
 	// This leaves a Relocate time to act without the peer's response.
-	asking, cancel := c.client.Network.WithTimeout(ctx, p.Name(), locateTimeout, rtt.Request)
+	asking, cancel := c.client.Network.WithTimeout(ctx, p.Name(), locate.Timeout, rtt.Request)
 	defer cancel()
 	state, err := c.stepOnEitherPath(asking, p, req)
 	if err != nil {

@@ -9,6 +9,7 @@ import (
 	"causeway/clustermesh/internal/nodelink"
 	"causeway/clustermesh/peering/internal/hostport"
 	"causeway/clustermesh/peering/internal/peernet"
+	"causeway/clustermesh/peering/peercheck"
 	"causeway/clustermesh/peering/preflight"
 	"causeway/clustermesh/peering/tokens"
 	"causeway/identity"
@@ -47,7 +48,7 @@ func SurveyIssuer(ctx context.Context, t tokens.Token, cluster string, proxy *tr
 	c := &connect{
 		local: local, own: own, network: n, token: t, report: func(Event) {},
 	}
-	if err := c.dial(ctx, own, discardCheck); err != nil {
+	if err := c.dial(ctx, own, peercheck.Discard); err != nil {
 		return Issuer{}, err
 	}
 	defer c.link.Close()

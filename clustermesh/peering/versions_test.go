@@ -9,6 +9,7 @@ import (
 	"causeway/clustermesh/peering/internal/mergeplan"
 	"causeway/clustermesh/peering/internal/peeringtest"
 	"causeway/clustermesh/peering/internal/rpc"
+	"causeway/clustermesh/peering/peercheck"
 	"causeway/clustermesh/peering/preflight"
 	"causeway/clustermesh/peering/records"
 	"causeway/clustermesh/peering/tokens"
@@ -93,7 +94,7 @@ func TestClusterOfThePreviousVersionMayLookBeforeItExists(t *testing.T) {
 	own.Info.Version = version.Previous
 
 	c := west.newConnect(mustGet[tokens.Token](t)(east.CreateToken(t.Context(), tokens.Options{})))
-	must(t, c.dial(t.Context(), own, discardCheck))
+	must(t, c.dial(t.Context(), own, peercheck.Discard))
 	defer c.link.Close()
 	mustGet[*rpc.LookResponse](t)(c.look(t.Context(), own, false))
 }

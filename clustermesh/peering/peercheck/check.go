@@ -102,3 +102,6 @@ func codeOfDetail(detail string) string {
 	}
 	return ""
 }
+
+// Discard ignores a check, for callers that need only the overall result.
+func Discard(Check) {}

@@ -152,6 +152,11 @@ func Replaceable(p Peer, now time.Time) bool {
 // them out, because they would reveal other peers and connect them without one.
 func (p *Peer) Introduces() bool { return p.State == Connected && !p.Isolated && !p.Scope.Limited() }
 
+// MayIntroduce reports whether this cluster may tell two of its peers about each other.
+func MayIntroduce(a, b Peer) bool {
+	return a.Name() != b.Name() && a.Introduces() && b.Introduces()
+}
+
 // Relays reports whether this cluster is a hub for the peer. byDefault applies to
 // a record without a decision.
 func (p *Peer) Relays(byDefault bool) bool {

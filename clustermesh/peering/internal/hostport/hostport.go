@@ -83,3 +83,9 @@ var hostName = sync.OnceValue(func() *regexp.Regexp {
 func Except(all, not []string) []string {
 	return slices.DeleteFunc(slices.Clone(all), func(s string) bool { return slices.Contains(not, s) })
 }
+
+// Merged returns first followed by then, without duplicates, up to Max.
+func Merged(first, then []string) []string {
+	all := slices.Concat(first, Except(then, first))
+	return all[:min(len(all), Max)]
+}

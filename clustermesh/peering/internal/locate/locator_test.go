@@ -1,4 +1,4 @@
-package peering
+package locate
 
 import (
 	"strings"

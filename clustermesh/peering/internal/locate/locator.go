@@ -1,4 +1,7 @@
-package peering
+// Package locate keeps the endpoints in peer records current. A cluster outlives its nodes:
+// one node pool upgrade replaces every address that its peers recorded when they
+// connected. Peers therefore query its endpoints, at any of its nodes that they know.
+package locate
 
 import (
 	"context"
@@ -10,110 +13,40 @@ import (
 
 	"google.golang.org/grpc/codes"
 
-	"causeway/clustermesh/internal/nodelink"
 	"causeway/clustermesh/peering/internal/hostport"
 	"causeway/clustermesh/peering/internal/peerclient"
 	"causeway/clustermesh/peering/internal/peernet"
+	"causeway/clustermesh/peering/internal/process"
 	"causeway/clustermesh/peering/internal/rpc"
 	"causeway/clustermesh/peering/peercheck"
 	"causeway/clustermesh/peering/peerstore"
 	"causeway/clustermesh/peering/preflight"
 	"causeway/clustermesh/peering/records"
-	"causeway/internal/validate"
 	"causeway/internal/wait/hedge"
 	"causeway/internal/wait/rtt"
 	"causeway/kvstore"
 )
 
-// A cluster outlives its nodes: one node pool upgrade replaces every address
-// that its peers recorded when they connected. Peers therefore query its
-// current endpoints, at any of its nodes that they know.
-
-// Locate returns this cluster's current endpoints on the caller's path.
-func (v *server) Locate(ctx context.Context, req *rpc.LocateRequest) (*rpc.LocateResponse, error) {
-	p, err := v.caller(ctx)
-	if err != nil {
-		return nil, err
-	}
-	if req.GetCluster() != "" {
-		return v.locateOther(ctx, p.Peer, req.GetCluster()), nil
-	}
-	local, err := v.node.describe(ctx)
-	if err != nil {
-		return nil, v.localFailure(err)
-	}
-	own, err := local.ownAddresses(ctx)
-	if err != nil {
-		return nil, v.localFailure(err)
-	}
-	// Any node of the peer can make this call, so its addresses are only a hint.
-	if p.Transit != nil && len(hostport.Except(req.GetTransit(), p.Transit.Addresses)) > 0 {
-		relocate := func(ctx context.Context) error { return v.locator.relocate(ctx, p.Name(), &rpc.LocateRequest{}, nil) }
-		timeout := v.network.Timeout(p.Name(), joinTimeout, maintenanceTrips)
-		if err := v.coalescer.Do(ctx, "moved "+p.Name(), timeout, relocate); err != nil {
-			return nil, rpc.Reject(codes.Unavailable, rpc.Refusal_UNKNOWN, "it could not query the new transit addresses: %s",
-				nodelink.Sanitize(err.Error()))
-		}
-	}
-	v.followMove(ctx, p.Peer, req.GetEndpoints())
-	own = own.On(p.Path)
-	return &rpc.LocateResponse{
-		StoreEndpoints: own.Store, Endpoints: own.Endpoints, StoreNames: own.StoreNames, Transit: own.Exposure.Transit,
-	}, nil
+// Locator updates the endpoints in peer records.
+type Locator struct {
+	*process.Env
+	Records *peerstore.Store
+	Client  *peerclient.Client
+	Network *peernet.Network
 }
 
-// followMove looks for a direct peer at the endpoints that it announces, if none
-// of them is known. A lone host changes all its addresses at once. Its certificate
-// is verified there as anywhere else.
-func (v *server) followMove(ctx context.Context, p records.Peer, announced []string) {
-	if p.Path.Indirect() || p.Change != nil || hostport.CheckList(announced) != nil ||
-		len(hostport.Except(announced, p.Endpoints)) < len(announced) {
-		return
-	}
-	relocate := func(ctx context.Context) error {
-		return v.locator.relocate(ctx, p.Name(), &rpc.LocateRequest{}, announced)
-	}
-	// The caller needs its response even if this fails, and announces them again.
-	ctx, cancel := context.WithTimeout(ctx, time.Second)
-	go func() { // The coalescer runs one per peer, with a timeout.
-		defer cancel()
-		_ = v.coalescer.Do(ctx, "moved "+p.Name(), v.network.Timeout(p.Name(), joinTimeout, maintenanceTrips), relocate)
-	}()
-	<-ctx.Done()
-}
-
-// locateOther returns another peer's transit addresses, if the caller may know of it.
-func (v *server) locateOther(ctx context.Context, caller records.Peer, name string) *rpc.LocateResponse {
-	if validate.Name("cluster", name) != nil {
-		return &rpc.LocateResponse{}
-	}
-	other, found, _ := v.records.Get(ctx, name)
-	if !found || other.Transit == nil || !mayIntroduce(caller, other.Peer) {
-		return &rpc.LocateResponse{}
-	}
-	return &rpc.LocateResponse{Transit: other.Transit.Addresses}
-}
-
-// locator updates the endpoints in peer records.
-type locator struct {
-	*Config
-	records *peerstore.Store
-	client  *peerclient.Client
-	network *peernet.Network
-}
-
-// relocate announces this cluster's addresses in own, and tries hints first.
-func (r *locator) relocate(ctx context.Context, name string, own *rpc.LocateRequest, hints []string) error {
-	p, found, err := r.records.Get(ctx, name)
+// Relocate announces this cluster's addresses in own, and tries hints first.
+func (l *Locator) Relocate(ctx context.Context, name string, own *rpc.LocateRequest, hints []string) error {
+	p, found, err := l.Records.Get(ctx, name)
 	if err != nil || !found || p.State != records.Connected {
 		return err
 	}
 	target := p.Peer
 	target.Endpoints = slices.Concat(hints, p.Endpoints)
-	advertised, err := r.locate(ctx, target, own)
+	advertised, err := l.locate(ctx, target, own)
 	if err != nil {
 		if p.Transit != nil && rpc.CodeOf(err) == codes.OK { // no response at all
-			err = errors.Join(err, r.locateThroughPeers(ctx, p.Peer))
+			err = errors.Join(err, l.locateThroughPeers(ctx, p.Peer))
 		}
 		return err
 	}
@@ -130,61 +63,61 @@ func (r *locator) relocate(ctx context.Context, name string, own *rpc.LocateRequ
 		p.StoreNames = withNew(p.StoreNames, advertised.GetStoreNames())
 	}
 	if p.Transit != nil {
-		r.updateTransit(ctx, &p.Peer, advertised)
-	} else if err := r.updateEndpoints(ctx, &p.Peer, advertised); err != nil {
+		l.updateTransit(ctx, &p.Peer, advertised)
+	} else if err := l.updateEndpoints(ctx, &p.Peer, advertised); err != nil {
 		return err
 	}
 	if string(records.EncodePeer(p.Peer)) == before {
 		return nil
 	}
-	if err := r.records.Swap(ctx, p); errors.Is(err, kvstore.ErrConflict) {
+	if err := l.Records.Swap(ctx, p); errors.Is(err, kvstore.ErrConflict) {
 		return nil
 	} else if err != nil {
 		return err
 	}
-	r.Log.Info("a peer's endpoints changed",
+	l.Log.Info("a peer's endpoints changed",
 		"peer", name, "store", p.StoreEndpoints, "api", p.Endpoints, "transit", advertised.GetTransit())
 	return nil
 }
 
-// locateTimeout leaves a Relocate time for its probes, or for asking other peers.
-const locateTimeout = 6 * time.Second
+// Timeout leaves a relocation time for its probes, or for asking other peers.
+const Timeout = 6 * time.Second
 
-func (r *locator) locate(
+func (l *Locator) locate(
 	ctx context.Context, p records.Peer, req *rpc.LocateRequest,
 ) (advertised *rpc.LocateResponse, err error) {
 	trips := rtt.Request
 	if len(req.GetTransit()) > 0 {
 		trips *= 2 // the peer calls back to confirm new addresses
 	}
-	ctx, cancel := r.network.WithTimeout(ctx, p.Name(), locateTimeout, trips)
+	ctx, cancel := l.Network.WithTimeout(ctx, p.Name(), Timeout, trips)
 	defer cancel()
-	err = r.client.Call(ctx, p, func(l *rpc.Link) (err error) {
-		advertised, err = l.Locate(ctx, req)
+	err = l.Client.Call(ctx, p, func(link *rpc.Link) (err error) {
+		advertised, err = link.Locate(ctx, req)
 		return err
 	})
 	return advertised, err
 }
 
 // updateEndpoints updates a record whose endpoints are dialed from here.
-func (r *locator) updateEndpoints(ctx context.Context, p *records.Peer, advertised *rpc.LocateResponse) error {
+func (l *Locator) updateEndpoints(ctx context.Context, p *records.Peer, advertised *rpc.LocateResponse) error {
 	pin, err := peerclient.PinOf(*p)
 	if err != nil {
 		return err
 	}
 	// Probe in parallel: four rounds, each with a dead node, would outlast ctx.
 	var store []string
-	prober := r.network.ProberOf(p.Name())
+	prober := l.Network.ProberOf(p.Name())
 	var probes sync.WaitGroup
 	probes.Go(func() {
 		store = updatedEndpoints(p.StoreEndpoints, advertised.GetStoreEndpoints(), func(at string) bool {
 			return prober.ProbeStore(ctx, preflight.Side{
 				Info: p.Cluster, AuthorityPEM: []byte(p.Authority), Store: []string{at}, StoreNames: p.StoreNames,
-			}, discardCheck) == nil
+			}, peercheck.Discard) == nil
 		})
 	})
 	api := updatedEndpoints(p.Endpoints, advertised.GetEndpoints(), func(at string) bool {
-		conn, err := prober.Probe(at, pin.TLS(at, r.Now), discardCheck).Open(ctx)
+		conn, err := prober.Probe(at, pin.TLS(at, l.Now), peercheck.Discard).Open(ctx)
 		if err == nil {
 			_ = conn.Close() // nothing was sent
 		}
@@ -196,11 +129,9 @@ func (r *locator) updateEndpoints(ctx context.Context, p *records.Peer, advertis
 	return nil
 }
 
-func discardCheck(peercheck.Check) {}
-
 // updateTransit updates a transit peer's record. Its etcd and API endpoints are only
 // preferences for its own transit nodes, and need no probes.
-func (r *locator) updateTransit(ctx context.Context, p *records.Peer, advertised *rpc.LocateResponse) {
+func (l *Locator) updateTransit(ctx context.Context, p *records.Peer, advertised *rpc.LocateResponse) {
 	p.StoreEndpoints = withNew(p.StoreEndpoints, advertised.GetStoreEndpoints())
 	if len(hostport.Except(p.Endpoints, advertised.GetEndpoints())) == len(p.Endpoints) { // each agent lists different nodes
 		p.Endpoints = advertised.GetEndpoints()
@@ -208,9 +139,9 @@ func (r *locator) updateTransit(ctx context.Context, p *records.Peer, advertised
 	// A new load balancer may not work yet, so keep old addresses while they
 	// respond.
 	stillUp := responsive(hostport.Except(p.Transit.Addresses, advertised.GetTransit()), func(at string) bool {
-		return r.network.ProberOf(p.Name()).ProbeTransit(ctx, []string{at}, discardCheck) == nil
+		return l.Network.ProberOf(p.Name()).ProbeTransit(ctx, []string{at}, peercheck.Discard) == nil
 	})
-	now := merged(advertised.GetTransit(), stillUp)
+	now := hostport.Merged(advertised.GetTransit(), stillUp)
 	if len(hostport.Except(now, p.Transit.Addresses))+len(hostport.Except(p.Transit.Addresses, now)) > 0 {
 		p.Transit.Addresses = now
 	}
@@ -218,33 +149,33 @@ func (r *locator) updateTransit(ctx context.Context, p *records.Peer, advertised
 
 // locateThroughPeers learns the transit addresses of an unreachable peer from the other
 // peers. A wrong address costs only a failed handshake.
-func (r *locator) locateThroughPeers(ctx context.Context, lost records.Peer) error {
-	peers, err := r.records.List(ctx)
+func (l *Locator) locateThroughPeers(ctx context.Context, lost records.Peer) error {
+	peers, err := l.Records.List(ctx)
 	if err != nil {
 		return err
 	}
-	peers = slices.DeleteFunc(peers, func(p records.Peer) bool { return !mayIntroduce(p, lost) })
+	peers = slices.DeleteFunc(peers, func(p records.Peer) bool { return !records.MayIntroduce(p, lost) })
 	advertised, ok := hedge.First(ctx, peers, func(ctx context.Context, p records.Peer) ([]string, bool) {
-		advertised, _ := r.locate(ctx, p, &rpc.LocateRequest{Cluster: lost.Name()})
+		advertised, _ := l.locate(ctx, p, &rpc.LocateRequest{Cluster: lost.Name()})
 		fresh := hostport.Except(advertised.GetTransit(), lost.Transit.Addresses)
 		return fresh[:min(len(fresh), 2)], hostport.CheckList(fresh) == nil
 	}, nil)
 	if !ok {
 		return nil
 	}
-	return r.addTransit(ctx, lost, advertised[len(advertised)-1], false)
+	return l.AddTransit(ctx, lost, advertised[len(advertised)-1], false)
 }
 
-// addTransit adds addresses to a transit peer's record. If there is no room, they
+// AddTransit adds addresses to a transit peer's record. If there is no room, they
 // replace the last ones only if they are preferred.
-func (r *locator) addTransit(ctx context.Context, p records.Peer, addresses []string, preferred bool) error {
-	r.Log.Info("adding transit addresses of a peer", "peer", p.Name(), "transit", addresses)
-	return r.records.Update(ctx, p, func(p *records.Peer) {
+func (l *Locator) AddTransit(ctx context.Context, p records.Peer, addresses []string, preferred bool) error {
+	l.Log.Info("adding transit addresses of a peer", "peer", p.Name(), "transit", addresses)
+	return l.Records.Update(ctx, p, func(p *records.Peer) {
 		switch t := p.Transit; {
 		case t != nil && preferred:
-			t.Addresses = merged(addresses, t.Addresses)
+			t.Addresses = hostport.Merged(addresses, t.Addresses)
 		case t != nil:
-			t.Addresses = merged(t.Addresses, addresses)
+			t.Addresses = hostport.Merged(t.Addresses, addresses)
 		}
 	})
 }
@@ -256,13 +187,6 @@ func withNew(recorded, advertised []string) []string {
 		return advertised
 	}
 	return recorded
-}
-
-// merged returns first followed by then, without duplicates, up to
-// hostport.Max.
-func merged(first, then []string) []string {
-	all := slices.Concat(first, hostport.Except(then, first))
-	return all[:min(len(all), hostport.Max)]
 }
 
 // updatedEndpoints returns a record's new endpoints. The list changes only if a recorded
