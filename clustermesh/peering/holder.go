@@ -114,7 +114,7 @@ func (r *holderRole) run(ctx context.Context, s *Service, forwarded net.Listener
 		rpc.RegisterFleetServer(g, r.fleet)
 	}, noServices)
 	tasks, ctx := errgroup.WithContext(ctx)
-	tasks.Go(func() error { return s.renewer.run(ctx) })
+	tasks.Go(func() error { return s.renewer.Run(ctx) })
 	tasks.Go(func() error { return s.holders.watchWork(ctx) })
 	tasks.Go(func() error { return s.merger.run(ctx) })
 	tasks.Go(func() error { return s.rotator.run(ctx, s.holders) })

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"causeway/clustermesh/peering/castore"
+	"causeway/clustermesh/peering/internal/renewal"
 	"causeway/clustermesh/peering/records"
 	"causeway/identity/pki"
 	"causeway/internal/dev/testenv"
@@ -20,7 +21,7 @@ func TestRenew(t *testing.T) {
 	theirs := west.peer("east")
 	cert := func(p records.Peer) string { return mustCert(t, p.Cert).Subject.CommonName }
 
-	east.renewer.renewDue(t.Context())
+	east.renewer.RenewDue(t.Context())
 	if east.peer("west").Cert != before.Cert {
 		t.Error("renewed what is not due")
 	}
@@ -28,7 +29,7 @@ func TestRenew(t *testing.T) {
 	later := 65 * 24 * time.Hour
 	east.clock.set(later)
 	west.clock.set(later)
-	east.renewer.renewDue(t.Context())
+	east.renewer.RenewDue(t.Context())
 	after := east.peer("west")
 	if after.Cert == before.Cert || after.Key == before.Key || cert(after) != cert(before) {
 		t.Errorf("renewed for user %s, key or certificate is the same", cert(after))
@@ -136,7 +137,7 @@ func TestRenewalProblemEndsWithItsCause(t *testing.T) {
 		fix   func()
 		after time.Duration
 	}{
-		{"the peer is back", func() {}, lastRenewRetry + time.Second},
+		{"the peer is back", func() {}, renewal.LastRetry + time.Second},
 		{"a reconnect", func() {
 			mustGet[Disconnected](t)(east.Disconnect(t.Context(), "west", true))
 			east.mustConnect(west)
@@ -145,14 +146,14 @@ func TestRenewalProblemEndsWithItsCause(t *testing.T) {
 	} {
 		west.stop()
 		wantError(t, east.Renew(t.Context(), "west"), "cannot be reached")
-		east.renewer.recheck(t.Context(), time.Now())
+		east.renewer.Recheck(t.Context(), time.Now())
 		if len(east.Problems()) != 1 {
 			t.Errorf("before %s: problems %q", c.name, east.Problems())
 		}
 		west.restart()
 		c.fix()
 		testenv.Eventually(t, "no problem after "+c.name, func() bool {
-			east.renewer.recheck(t.Context(), time.Now().Add(c.after))
+			east.renewer.Recheck(t.Context(), time.Now().Add(c.after))
 			return len(east.Problems()) == 0
 		})
 	}
@@ -165,7 +166,7 @@ func TestRenewalWhileClocksAreAhead(t *testing.T) {
 	for _, ahead := range []time.Duration{70 * 24 * time.Hour, 0} {
 		east.clock.set(ahead)
 		west.clock.set(ahead)
-		east.renewer.renewDue(t.Context())
+		east.renewer.RenewDue(t.Context())
 		if _, err := east.Ask(t.Context(), east.peer("west")); err != nil || len(east.Problems()) > 0 {
 			t.Errorf("%s ahead: %v, problems %q", ahead, err, east.Problems())
 		}

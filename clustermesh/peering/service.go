@@ -16,6 +16,7 @@ import (
 	"causeway/clustermesh/peering/internal/locate"
 	"causeway/clustermesh/peering/internal/peerclient"
 	"causeway/clustermesh/peering/internal/peernet"
+	"causeway/clustermesh/peering/internal/renewal"
 	"causeway/clustermesh/peering/internal/rpc"
 	"causeway/clustermesh/peering/peercheck"
 	"causeway/clustermesh/peering/peerstore"
@@ -56,7 +57,7 @@ type Service struct {
 	tokens       *tokens.Store
 	client       *peerclient.Client
 	flows        *nodelink.FlowClient
-	renewer      *renewer
+	renewer      *renewal.Scheduler
 	locator      *locate.Locator
 	rings        *ringUpdater
 	rotator      *keyRotator
@@ -119,7 +120,7 @@ func newService(cfg Config, r role) *Service {
 		ProofCert: r.proofCert, DialTransit: r.dialTransit, HandleRejection: r.handleRejection,
 	}
 	s.flows = &nodelink.FlowClient{Auth: s.auth, Dialer: s.network.Dialer(s.network.DialTCP), Open: openFlows}
-	s.renewer = &renewer{Config: c, network: s.network, records: s.records, request: r.renew}
+	s.renewer = &renewal.Scheduler{Env: &c.Env, Network: s.network, Records: s.records, Request: r.renew}
 	s.locator = &locate.Locator{Env: &c.Env, Records: s.records, Client: s.client, Network: s.network}
 	s.rings = &ringUpdater{Config: c, records: s.records, client: s.client, node: r}
 	s.connector = &connector{
@@ -150,7 +151,7 @@ func newService(cfg Config, r role) *Service {
 func (s *Service) Run(ctx context.Context, listener net.Listener) error {
 	defer s.flows.Close()
 	tasks, ctx := errgroup.WithContext(ctx)
-	tasks.Go(func() error { return s.renewer.runRechecks(ctx) })
+	tasks.Go(func() error { return s.renewer.RunRechecks(ctx) })
 	tasks.Go(func() error { return s.role.run(ctx, s, listener) })
 	return tasks.Wait()
 }
@@ -243,14 +244,14 @@ func (s *Service) Disconnect(ctx context.Context, name string, force bool) (Disc
 // Renew requests a new client certificate from a peer and saves it in the
 // peer's record.
 func (s *Service) Renew(ctx context.Context, name string) error {
-	return s.renewer.renew(ctx, name)
+	return s.renewer.Renew(ctx, name)
 }
 
 // Problems returns a problem for each peer at which this cluster's
 // certificate could not be renewed. With node credentials it also reports a
 // missing CA holder and an unfinished rotation of the gossip keys.
 func (s *Service) Problems() (all problem.List) {
-	return append(s.renewer.problems(), s.role.problems()...)
+	return append(s.renewer.Problems(), s.role.problems()...)
 }
 
 // Relocate queries a peer's endpoints and updates its record if they have
