@@ -88,7 +88,7 @@ func (c *connect) findPath(ctx context.Context, first *rpc.LookResponse) error {
 	if wait.Expired(ctx) {
 		return err
 	}
-	return &NoPathError{err, pathAdvice(c.own, c.issuer, c.choice)}
+	return &preflight.NoPathError{err, preflight.PathAdvice(c.own, c.issuer, c.choice)}
 }
 
 // ownSideOn returns this cluster's description for a request about a path.
@@ -141,7 +141,7 @@ func (c *connect) conflictError(all []string) error {
 			err, c.own.Info.Name, c.token.Cluster, c.choice)
 	}
 	if c.own.Path == records.ChooseDirect && len(preflight.NodeConflicts(c.own, c.issuer)) > 0 {
-		return &NoPathError{err, pathAdvice(c.own, c.issuer, c.choice)}
+		return &preflight.NoPathError{err, preflight.PathAdvice(c.own, c.issuer, c.choice)}
 	}
 	return err
 }

@@ -148,7 +148,7 @@ func (by *introduction) tryIntroduced(ctx context.Context, k preflight.KnownPeer
 	c := by.newConnect(by.local, t, by.progress)
 	c.widen = by.widen
 	err = c.run(ctx)
-	noPath, ok := errors.AsType[*NoPathError](err)
+	noPath, ok := errors.AsType[*preflight.NoPathError](err)
 	switch {
 	case !ok:
 		return err

@@ -15,6 +15,7 @@ import (
 
 	"causeway/agent"
 	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/preflight"
 	"causeway/clustermesh/peering/tokens"
 	"causeway/identity"
 	"causeway/internal/validate"
@@ -141,7 +142,7 @@ func (j *joiner) survey(ctx context.Context, t tokens.Token) (peering.Issuer, er
 	group := j.Config.Cluster.Name
 	j.Print.Progress("contacting %s", t.Cluster)
 	issuer, err := peering.SurveyIssuer(ctx, t, group, j.Config.Transit.LoadProxy())
-	if unreachable, ok := errors.AsType[*peering.NoPathError](err); ok {
+	if unreachable, ok := errors.AsType[*preflight.NoPathError](err); ok {
 		return issuer, fmt.Errorf("%w; %s", unreachable.Err, pathAdvice(t))
 	}
 	sameName := func(c identity.ClusterInfo) bool { return c.Name == group }

@@ -12,6 +12,7 @@ import (
 	"causeway/clustermesh/peering"
 	"causeway/clustermesh/peering/castore"
 	"causeway/clustermesh/peering/peercheck"
+	"causeway/clustermesh/peering/preflight"
 	"causeway/clustermesh/peering/records"
 	"causeway/clustermesh/peering/tokens"
 	"causeway/identity/pki"
@@ -192,7 +193,7 @@ func (s Routes) connect(w http.ResponseWriter, r *http.Request) {
 			held.Stage = string(peering.StageVerify)
 			out.Send(held)
 		}
-		noPath := len(joined) == 0 && errors.As(err, new(*peering.NoPathError))
+		noPath := len(joined) == 0 && errors.As(err, new(*preflight.NoPathError))
 		out.Send(api.ConnectEvent{
 			Stage: string(peering.StageUndo), Error: err.Error(), NoPath: noPath, At: api.Milliseconds(took),
 		})

@@ -1,11 +1,10 @@
-package peering
+package preflight
 
 import (
 	"fmt"
 	"slices"
 	"strings"
 
-	"causeway/clustermesh/peering/preflight"
 	"causeway/clustermesh/peering/records"
 	"causeway/clustermesh/peering/tokens"
 )
@@ -26,8 +25,8 @@ func (e *NoPathError) Error() string {
 
 func (e *NoPathError) Unwrap() error { return e.Err }
 
-// tokenAdvice returns the fix for when none of a token's addresses responds.
-func tokenAdvice(own preflight.Side, t tokens.Token) string {
+// TokenAdvice returns the fix for when none of a token's addresses responds.
+func TokenAdvice(own Side, t tokens.Token) string {
 	switch {
 	case len(t.Transit) > 0:
 		return fmt.Sprintf("allow TCP, and if possible UDP, from this cluster to %s", strings.Join(t.Transit, " or "))
@@ -36,16 +35,16 @@ func tokenAdvice(own preflight.Side, t tokens.Token) string {
 			"and run connect in %[1]s",
 			t.Cluster, own.Info.Name)
 	}
-	return "if the clusters' nodes cannot reach each other, one cluster needs a transit port: " + preflight.HowToExpose() +
+	return "if the clusters' nodes cannot reach each other, one cluster needs a transit port: " + HowToExpose() +
 		", and create the token in that cluster" + orUseHub
 }
 
-// pathAdvice returns the fix for when the issuer responds but no path works.
-func pathAdvice(joiner, issuer preflight.Side, choice records.PathChoice) string {
+// PathAdvice returns the fix for when the issuer responds but no path works.
+func PathAdvice(joiner, issuer Side, choice records.PathChoice) string {
 	if !choice.IsAuto() {
 		return ""
 	}
-	if obstacle := preflight.PathObstacle(joiner, issuer, records.ChooseTransit); obstacle != "" {
+	if obstacle := PathObstacle(joiner, issuer, records.ChooseTransit); obstacle != "" {
 		return "transit nodes would avoid that, but " + obstacle
 	}
 	return "allow TCP, and if possible UDP, to " + strings.Join(slices.Concat(issuer.Exposure.Transit,
