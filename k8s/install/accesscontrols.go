@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"causeway/internal/phrase"
+	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/options"
 	"causeway/k8s/objects"
 	"causeway/lb/gateway"
@@ -23,8 +24,8 @@ var (
 
 // restrictions returns the Service ports to which some kinds give an access control. It reads no
 // Secrets: a control without its Secret restricts the same ports.
-func (c *apiClient) restrictions(ctx context.Context, has options.Options, kinds []string) ([]gateway.Restriction, error) {
-	reader, err := objects.NewReader(c.Config)
+func restrictions(ctx context.Context, api *kube.Client, has options.Options, kinds []string) ([]gateway.Restriction, error) {
+	reader, err := objects.NewReader(api.Config)
 	if err != nil {
 		return nil, err
 	}
@@ -37,7 +38,7 @@ func (c *apiClient) restrictions(ctx context.Context, has options.Options, kinds
 		}
 		all, err := reader.List(ctx, kind, "", "")
 		if err != nil {
-			return nil, fmt.Errorf("the API server %s: looking for Services with an access control: %w", c.Host, err)
+			return nil, fmt.Errorf("the API server %s: looking for Services with an access control: %w", api.Host, err)
 		}
 		for _, o := range all {
 			translator.Put(o)
@@ -67,11 +68,11 @@ func nameSome(names []string) string {
 }
 
 // checkGatewayRemoval rejects a change that would open the Services that mesh routes restrict.
-func (c *apiClient) checkGatewayRemoval(ctx context.Context, has, o options.Options) error {
+func checkGatewayRemoval(ctx context.Context, api *kube.Client, has, o options.Options) error {
 	if !has.Gateway.Enabled || o.Gateway.Enabled {
 		return nil
 	}
-	all, err := c.restrictions(ctx, has, slices.Concat(serviceControls, meshRoutes))
+	all, err := restrictions(ctx, api, has, slices.Concat(serviceControls, meshRoutes))
 	if err != nil {
 		return err
 	}

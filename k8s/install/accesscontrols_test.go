@@ -31,7 +31,7 @@ func TestGatewayStaysWhileRoutesRestrictServices(t *testing.T) {
 	}{{"HTTPRoute", password, true}, {"HTTPRoute", "hsts: {}", false}, {"Service", password, false}} {
 		has := options.Options{Namespace: "causeway", Gateway: options.Gateway{Enabled: true}}
 
-		err := restrictedCluster(t, c.target, c.fields).api.checkGatewayRemoval(t.Context(), has, options.Options{})
+		err := checkGatewayRemoval(t.Context(), restrictedCluster(t, c.target, c.fields).api, has, options.Options{})
 		if (err != nil) != c.rejected || (err != nil && !strings.Contains(err.Error(), "shop/pay port http (HTTPRoute shop/pay)")) {
 			t.Errorf("%+v: removing the gateway: %v", c, err)
 		}
@@ -40,11 +40,11 @@ func TestGatewayStaysWhileRoutesRestrictServices(t *testing.T) {
 
 func TestControlsThat06Ignores(t *testing.T) {
 	const named = "shop/pay port http (RoutePolicy shop/login)"
-	api := restrictedCluster(t, "Service", password).api
+	cluster := restrictedCluster(t, "Service", password)
 
 	for _, enabled := range []bool{false, true} {
 		o := options.Options{Gateway: options.Gateway{Enabled: enabled}}
-		lines, err := api.controlClosures(t.Context(), o)
+		lines, err := cluster.controlClosures(t.Context(), o)
 		text := strings.Join(lines, "")
 		if err != nil || strings.Contains(text, "without the gateway: "+named) == enabled ||
 			!strings.Contains(text, "other Services: "+named) {
@@ -52,7 +52,7 @@ func TestControlsThat06Ignores(t *testing.T) {
 		}
 
 		var lost rollback.Losses
-		err = api.addControlLosses(t.Context(), o, &lost)
+		err = cluster.addControlLosses(t.Context(), o, &lost)
 		if refused := len(lost) == 1 && lost[0].Fatal && lost[0].UsedBy() == named; err != nil || refused == enabled {
 			t.Errorf("gateway %t: a rollback loses %+v, %v", enabled, lost, err)
 		}
@@ -60,7 +60,7 @@ func TestControlsThat06Ignores(t *testing.T) {
 }
 
 func TestUpgradeNamesSettingsThatWillClose(t *testing.T) {
-	api := clusterOf(t, map[string]string{
+	cluster := clusterOf(t, map[string]string{
 		"routepolicies": `{apiVersion: causeway.io/v1, kind: RoutePolicyList, items: [
 			{metadata: {namespace: shop, name: any}, spec: {jwt: {providers: [{issuer: a}]}}},
 			{metadata: {namespace: shop, name: own}, spec: {jwt: {providers: [{issuer: a, audiences: [b]}]}}}]}`,
@@ -81,11 +81,11 @@ func TestUpgradeNamesSettingsThatWillClose(t *testing.T) {
 				spec: {ingressClassName: causeway, defaultBackend: {service: {name: web}}}},
 			{metadata: {namespace: shop, name: all}, spec: {ingressClassName: causeway, defaultBackend: {}}},
 			{metadata: {namespace: shop, name: other}, spec: {ingressClassName: nginx, defaultBackend: {}, rules: [{host: a}]}}]}`,
-	}).api
+	})
 
-	audiences, audiencesErr := api.audienceClosures(t.Context())
-	annotated, annotatedErr := api.annotationClosures(t.Context())
-	ingresses, ingressesErr := api.ingressClosures(t.Context(), options.Options{Gateway: options.Gateway{Enabled: true}})
+	audiences, audiencesErr := cluster.audienceClosures(t.Context())
+	annotated, annotatedErr := cluster.annotationClosures(t.Context())
+	ingresses, ingressesErr := cluster.ingressClosures(t.Context(), options.Options{Gateway: options.Gateway{Enabled: true}})
 
 	names := regexp.MustCompile(`shop/\w+`).FindAllString(fmt.Sprint(audiences, annotated, ingresses), -1)
 	if got := strings.Join(names, " "); got != "shop/any shop/db shop/edge shop/blog shop/office shop/secure shop/admin" {
@@ -95,13 +95,13 @@ func TestUpgradeNamesSettingsThatWillClose(t *testing.T) {
 
 func TestUpgradeNamesPoliciesThatWillRestrictGateways(t *testing.T) {
 	const head = "apiVersion: cilium.io/v2, kind: CiliumClusterwideNetworkPolicy"
-	api := clusterOf(t, map[string]string{"ciliumclusterwidenetworkpolicies": `{` + head + `List, items: [
+	cluster := clusterOf(t, map[string]string{"ciliumclusterwidenetworkpolicies": `{` + head + `List, items: [
 		{` + head + `, metadata: {name: lockdown}, spec: {endpointSelector: {}, ingress: [{fromEntities: [cluster]}]}},
 		{` + head + `, metadata: {name: dns}, spec: {endpointSelector: {}, egress: [{toEntities: [host]}]}},
 		{` + head + `, metadata: {name: adds}, spec: {endpointSelector: {}, egress: [{}], enableDefaultDeny: {egress: false}}},
-		{` + head + `, metadata: {name: pods}, spec: {endpointSelector: {matchLabels: {app: a}}, ingress: [{}]}}]}`}).api
+		{` + head + `, metadata: {name: pods}, spec: {endpointSelector: {matchLabels: {app: a}}, ingress: [{}]}}]}`})
 
-	lines, err := api.gatewayPolicyClosures(t.Context(), options.Options{Gateway: options.Gateway{Enabled: true}})
+	lines, err := cluster.gatewayPolicyClosures(t.Context(), options.Options{Gateway: options.Gateway{Enabled: true}})
 	if len(lines) != 2 || !strings.Contains(lines[0], "lockdown will also restrict the clients") ||
 		!strings.Contains(lines[1], "dns will also restrict which backends") {
 		t.Errorf("got %q, %v", lines, err)

@@ -11,6 +11,7 @@ import (
 	"causeway/k8s/install/internal/detect"
 	"causeway/k8s/install/internal/podnetwork"
 	"causeway/k8s/install/options"
+	"causeway/k8s/install/progress"
 )
 
 // Adapt fits the options of a new installation in chained mode to the cluster's
@@ -21,7 +22,7 @@ func (c *Cluster) Adapt(ctx context.Context, o *options.Options, keepRouting boo
 	if o.Mode != options.ModeChained {
 		return f, nil
 	}
-	s, err := podnetwork.Take(ctx, c.api.Client)
+	s, err := podnetwork.Take(ctx, c.api)
 	if err != nil {
 		return f, err
 	}
@@ -64,7 +65,7 @@ func (c *Cluster) adaptStore(ctx context.Context, s podnetwork.Survey, o *option
 		f.Warnings = append(f.Warnings,
 			fmt.Sprintf("there is no default StorageClass, so etcd stores its data on the disks of %s. Members "+
 				"move when nodes are drained. To outlive the loss of all nodes, the data needs %s",
-				summarizeNodes(chosen), helmvalues.Name("etcd-storage-class")))
+				progress.Nodes(chosen), helmvalues.Name("etcd-storage-class")))
 	}
 	return nil
 }

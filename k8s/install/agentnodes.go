@@ -15,6 +15,7 @@ import (
 	"causeway/k8s/install/internal/chart"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/options"
+	"causeway/k8s/install/progress"
 )
 
 // CheckAgentChange checks which nodes get an agent when options already exist.
@@ -37,7 +38,7 @@ func (c *Cluster) CheckAgentChange(
 	if err != nil {
 		return nil, fmt.Errorf("the API server %s: list Nodes: %w", c.api.Host, err)
 	}
-	if nodes, err = c.api.withoutFailedAgents(ctx, has.Namespace, nodes); err != nil {
+	if nodes, err = withoutFailedAgents(ctx, c.api, has.Namespace, nodes); err != nil {
 		return nil, err
 	}
 	if err := checkAgentsStay(nodes, has.Agent.Workload, wanted.Agent.Workload); err != nil {
@@ -63,6 +64,6 @@ func checkAgentsStay(nodes []corev1.Node, has, wanted options.Workload) error {
 	return fmt.Errorf("%s and %s would remove the agent from %s without cleaning up, "+
 		"and new pods might not start there: keep them selected and tolerated, "+
 		"or run %s and install with the new settings",
-		helmvalues.Name("agent-node-selector"), helmvalues.Name("agent-tolerations"), summarizeNodes(lost),
+		helmvalues.Name("agent-node-selector"), helmvalues.Name("agent-tolerations"), progress.Nodes(lost),
 		uninstall)
 }

@@ -2,7 +2,6 @@ package install
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"slices"
 	"strings"
@@ -12,7 +11,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/types"
 
 	"causeway/identity/pki"
 	"causeway/k8s/install/internal/kube"
@@ -60,11 +58,11 @@ func (c *Cluster) ensureAuthority(ctx context.Context, o options.Options, dry bo
 
 // checkAuthority rejects a new CA beside existing data, whose agents and peers trust
 // only the old one.
-func (c *apiClient) checkAuthority(ctx context.Context, namespace string) error {
-	if secret, err := kube.Find[corev1.Secret](ctx, c.Client, namespace, AuthorityName); secret != nil || err != nil {
+func (c *Cluster) checkAuthority(ctx context.Context, namespace string) error {
+	if secret, err := kube.Find[corev1.Secret](ctx, c.api, namespace, AuthorityName); secret != nil || err != nil {
 		return err
 	}
-	store, err := c.keeper(namespace).Survey(ctx)
+	store, err := keeper(c.api, namespace).Survey(ctx)
 	if err != nil {
 		return err
 	}
@@ -103,16 +101,13 @@ func (c *Cluster) LacksAuthority(ctx context.Context) bool {
 	return apierrors.IsNotFound(err)
 }
 
-// restartedAt is the pod template annotation that "kubectl rollout restart" sets.
-const restartedAt = "kubectl.kubernetes.io/restartedAt"
-
 // ReplaceAuthority switches an installation's pods to a new CA. With shared
 // credentials, it must already be stored in etcd. The pods of etcd and the controller
 // are replaced immediately, because those with certificates from different CAs do
 // not trust each other. Agents then restart as in an upgrade.
 func (c *Cluster) ReplaceAuthority(ctx context.Context, o options.Options, a *pki.Authority, report func(progress.Step)) error {
 	secret := &corev1.Secret{Namespace: o.Namespace, Name: AuthorityName}
-	if err := patchObject(ctx, c.api, secret, map[string]any{
+	if err := kube.Patch(ctx, c.api, secret, map[string]any{
 		"data": map[string][]byte{naming.AuthorityCert: a.CertPEM(), naming.AuthorityKey: a.KeyPEM()},
 	}); err != nil {
 		return err
@@ -129,30 +124,13 @@ func (c *Cluster) ReplaceAuthority(ctx context.Context, o options.Options, a *pk
 		if err != nil {
 			return err
 		}
-		if err := c.api.delete(ctx, e, report); err != nil {
+		if err := c.api.Delete(ctx, e, report); err != nil {
 			return err
 		}
 	}
 	agents := &appsv1.DaemonSet{Namespace: o.Namespace, Name: AgentName}
-	return patchObject(ctx, c.api, agents,
+	return kube.Patch(ctx, c.api, agents,
 		map[string]any{"spec": map[string]any{"template": map[string]any{"metadata": map[string]any{
-			"annotations": map[string]string{restartedAt: time.Now().Format(time.RFC3339)},
+			"annotations": map[string]string{naming.AnnotationRestartedAt: time.Now().Format(time.RFC3339)},
 		}}}})
-}
-
-// patchObject patches an existing object.
-func patchObject[T any, P kube.Typed[T]](ctx context.Context, c *apiClient, object P, change map[string]any) error {
-	e, err := kube.AsEntry(object)
-	if err != nil {
-		return err
-	}
-	patch, err := json.Marshal(change)
-	if err != nil {
-		return err
-	}
-	if _, err := c.Resource(e).Patch(ctx, e.GetName(), types.MergePatchType, patch,
-		metav1.PatchOptions{FieldManager: kube.FieldManager}); err != nil {
-		return c.Explain(e, err)
-	}
-	return nil
 }

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"causeway/internal/helmvalues"
+	"causeway/k8s/install/internal/csidriver"
 	"causeway/k8s/install/internal/detect"
 	"causeway/k8s/install/internal/naming"
 	"causeway/k8s/install/options"
@@ -146,13 +147,13 @@ func (c *Cluster) admit(ctx context.Context, has *options.Options, o options.Opt
 		if err := has.CheckChange(&o); err != nil {
 			return err
 		}
-		if err := c.api.checkGatewayRemoval(ctx, *has, o); err != nil {
+		if err := checkGatewayRemoval(ctx, c.api, *has, o); err != nil {
 			return err
 		}
 		driver = has.WorkloadIdentity.DriverName()
 	}
-	if err := c.api.checkDriverChange(ctx, driver, o.WorkloadIdentity.DriverName()); err != nil {
+	if err := csidriver.CheckChange(ctx, c.api, driver, o.WorkloadIdentity.DriverName()); err != nil {
 		return err
 	}
-	return c.api.checkStoreData(ctx, o)
+	return checkStoreData(ctx, c.api, o)
 }

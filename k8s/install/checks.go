@@ -30,7 +30,7 @@ const defaultClass = "storageclass.kubernetes.io/is-default-class"
 
 // preflight checks whether options can work in a cluster, before it is changed.
 type preflight struct {
-	api      *apiClient
+	api      *kube.Client
 	detector detect.Detector
 	// installed returns the installed options, or ErrNotInstalled.
 	installed func(ctx context.Context, namespace string) (*options.Options, error)
@@ -81,7 +81,7 @@ func (pf preflight) checkPermissions(ctx context.Context, o options.Options) err
 	}
 	type right struct{ verb, group, resource, namespace string }
 	wanted := []right{{"create", "", "secrets", o.Namespace}, {"get", "", "secrets", o.Namespace}}
-	for _, e := range pf.api.supported(ctx, all, func(progress.Step) {}) {
+	for _, e := range chart.Supported(ctx, pf.api, all, func(progress.Step) {}) {
 		for _, verb := range []string{"get", "create", "patch"} {
 			r := right{verb, e.Resource().Group, e.Resource().Resource, e.GetNamespace()}
 			if !slices.Contains(wanted, r) {
@@ -119,7 +119,7 @@ func (pf preflight) checkAddresses(ctx context.Context, o options.Options) error
 	if o.Mode != options.ModeChained || o.RouteByAddress {
 		return nil
 	}
-	s, err := podnetwork.Take(ctx, pf.api.Client)
+	s, err := podnetwork.Take(ctx, pf.api)
 	if err != nil {
 		return err
 	}
@@ -140,7 +140,7 @@ func (pf preflight) checkStore(ctx context.Context, o options.Options) error {
 	if !errors.Is(err, ErrNotInstalled) {
 		return err
 	}
-	if store, err := pf.api.keeper(o.Namespace).Survey(ctx); err != nil || store.Used() {
+	if store, err := keeper(pf.api, o.Namespace).Survey(ctx); err != nil || store.Used() {
 		return err
 	}
 	err = pf.checkStorage(ctx, o)

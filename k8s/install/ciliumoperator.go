@@ -59,7 +59,7 @@ type CiliumOperator struct {
 	// Imports has the ServiceImports that are Cilium's, or still have its derived Service.
 	Imports []CiliumImport
 
-	api *apiClient
+	api *kube.Client
 }
 
 // CiliumImport is a ServiceImport that Cilium has created.
@@ -152,7 +152,7 @@ func describeImport(o *v1beta1.ServiceImport, services map[lb.Name]*corev1.Servi
 }
 
 func (m *CiliumOperator) eachImport(ctx context.Context, visit sweep.Visitor) error {
-	return sweep.New(m.api.Client, nil).Each(ctx, sweep.Query{Kind: kinds.Named(v1beta1.ServiceImportKindName)}, visit)
+	return sweep.New(m.api, nil).Each(ctx, sweep.Query{Kind: kinds.Named(v1beta1.ServiceImportKindName)}, visit)
 }
 
 // Release marks Cilium's ServiceImports as Causeway's, whose leader then adopts them.
@@ -188,7 +188,7 @@ func (m *CiliumOperator) Release(ctx context.Context) error {
 // headless derived Services, and its EndpointSlices of exported and remote pods. It leaves
 // them behind even when ClusterMesh is disabled. Causeway has its own.
 func (m *CiliumOperator) RemoveStale(ctx context.Context) error {
-	s := sweep.New(m.api.Client, func(progress.Step) {})
+	s := sweep.New(m.api, func(progress.Step) {})
 	services := sweep.Query{Kind: kinds.Named("Service"), Labels: v1beta1.LabelServiceName}
 	copies := sweep.Query{
 		Kind:   kinds.Named("EndpointSlice"),

@@ -23,6 +23,8 @@ import (
 	"causeway/k8s/install/internal/chart"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/naming"
+	"causeway/k8s/install/internal/podstatus"
+	"causeway/k8s/install/internal/rollout"
 	"causeway/k8s/install/internal/sweep"
 	"causeway/k8s/install/options"
 	"causeway/k8s/install/progress"
@@ -58,7 +60,7 @@ func cleanNodes(ctx context.Context, c *Cluster, o options.Options, purge bool, 
 		defer cleaner.releasePods(ctx)()
 		// A failure must not spare the nodes, where no pod starts until they are clean.
 		// The second pass reports it, and finds the last writes of terminating pods.
-		sweep := sweep.New(c.api.Client, report)
+		sweep := sweep.New(c.api, report)
 		early, cancel := context.WithTimeout(ctx, cleanTimeout)
 		defer cancel()
 		_ = sweep.RemoveMirrors(early)
@@ -92,7 +94,7 @@ func (c *Cluster) CleanRelease(ctx context.Context, namespace, image string, rep
 		if !o.HasRoutes() {
 			return err
 		}
-		return errors.Join(err, c.api.releaseServices(ctx, anyService, report), c.api.deleteGatewayClass(ctx, report))
+		return errors.Join(err, releaseServices(ctx, c.api, anyService, report), deleteGatewayClass(ctx, c.api, report))
 	})
 }
 
@@ -113,7 +115,7 @@ func (c *Cluster) unlessInstalled(ctx context.Context, report func(progress.Step
 // agentNamespaces returns the namespaces in which agents are installed.
 func (c *Cluster) agentNamespaces(ctx context.Context) (namespaces []string, err error) {
 	all, err := kube.List[appsv1.DaemonSet](ctx, c.api, metav1.NamespaceAll, metav1.ListOptions{
-		LabelSelector: selectorText(naming.AgentComponent), FieldSelector: "metadata.name=" + AgentName,
+		LabelSelector: naming.SelectorText(naming.AgentComponent), FieldSelector: "metadata.name=" + AgentName,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("the API server %s: list DaemonSets: %w", c.api.Host, err)
@@ -135,14 +137,10 @@ func (c *Cluster) HasLeftovers(ctx context.Context, namespace string) bool {
 	return apierrors.IsNotFound(agents) && ca == nil
 }
 
-func selectorText(component string) string {
-	return metav1.FormatLabelSelector(&metav1.LabelSelector{MatchLabels: naming.Selector(component)})
-}
-
 // nodeCleaner runs the DaemonSet of [undoDaemonSet].
 type nodeCleaner struct {
-	api      *apiClient
-	rollouts rolloutWaiter
+	api      *kube.Client
+	rollouts rollout.Waiter
 	o        options.Options
 	report   func(progress.Step)
 
@@ -167,7 +165,7 @@ func (nc *nodeCleaner) start(ctx context.Context, plan chart.UndoPlan) error {
 		c.Env = append(c.Env, corev1.EnvVar{Name: EnvRuntime, Value: commonRuntime(nodes)})
 	}
 	// Without the installation's quota, GKE rejects the priority class.
-	if _, err := kube.Get[corev1.ResourceQuota](ctx, nc.api, nc.o.Namespace, quotaName); err != nil {
+	if _, err := kube.Get[corev1.ResourceQuota](ctx, nc.api, nc.o.Namespace, naming.Quota); err != nil {
 		pod.PriorityClassName = ""
 	}
 	all, err := kube.Entries(kube.WithKinds([]runtime.Object{set}))
@@ -176,13 +174,13 @@ func (nc *nodeCleaner) start(ctx context.Context, plan chart.UndoPlan) error {
 	}
 	nc.set = all[0]
 	// An interrupted uninstall may have left it terminating.
-	if old, _ := kube.Find[appsv1.DaemonSet](ctx, nc.api.Client, nc.o.Namespace, undoName); old != nil &&
+	if old, _ := kube.Find[appsv1.DaemonSet](ctx, nc.api, nc.o.Namespace, naming.Undo); old != nil &&
 		old.DeletionTimestamp != nil {
 		if err := nc.stop(ctx); err != nil {
 			return err
 		}
 	}
-	return nc.api.apply(ctx, all, true, false, nc.report)
+	return nc.api.Apply(ctx, all, true, false, nc.report)
 }
 
 // commonRuntime returns the name of the container runtime of all nodes, or "".
@@ -206,14 +204,6 @@ func (nc *nodeCleaner) nodes(ctx context.Context) ([]corev1.Node, error) {
 	return slices.DeleteFunc(nodes, func(n corev1.Node) bool { return k8s.UnsupportedNode(&n) != "" }), nil
 }
 
-// isDown reports whether a node's kubelet is silent. One that reports NotReady, as
-// without a CNI plugin, still runs pods in the host network.
-func isDown(n *corev1.Node) bool {
-	return !slices.ContainsFunc(n.Status.Conditions, func(c corev1.NodeCondition) bool {
-		return c.Type == corev1.NodeReady && c.Status != corev1.ConditionUnknown
-	})
-}
-
 // cleanProgress is the state of the DaemonSet's pods at one time.
 type cleanProgress struct {
 	// done and pending are the pods on live nodes.
@@ -227,7 +217,7 @@ type cleanProgress struct {
 func progressOf(nodes []corev1.Node, pods []corev1.Pod, desired, steps int) (p cleanProgress) {
 	live := map[string]bool{}
 	for i := range nodes {
-		live[nodes[i].Name] = !isDown(&nodes[i])
+		live[nodes[i].Name] = !podstatus.IsNodeDown(&nodes[i])
 		if !live[nodes[i].Name] {
 			p.down = append(p.down, nodes[i].Name)
 		}
@@ -237,17 +227,13 @@ func progressOf(nodes []corev1.Node, pods []corev1.Pod, desired, steps int) (p c
 		statuses := pod.Status.InitContainerStatuses
 		switch {
 		case !live[nodeOf(&pod)]:
-		case pod.DeletionTimestamp == nil && len(statuses) >= steps && succeeded(statuses[steps-1]):
+		case pod.DeletionTimestamp == nil && len(statuses) >= steps && podstatus.Succeeded(statuses[steps-1]):
 			p.done = append(p.done, pod)
 		default:
 			p.pending = append(p.pending, pod)
 		}
 	}
 	return p
-}
-
-func succeeded(s corev1.ContainerStatus) bool {
-	return s.State.Terminated != nil && s.State.Terminated.ExitCode == 0
 }
 
 // nodeOf returns the node of a DaemonSet's pod, even before it is scheduled.
@@ -265,7 +251,7 @@ func nodeOf(p *corev1.Pod) string {
 }
 
 func (nc *nodeCleaner) poll(ctx context.Context, steps int) (p cleanProgress, err error) {
-	set, err := kube.Get[appsv1.DaemonSet](ctx, nc.api, nc.o.Namespace, undoName)
+	set, err := kube.Get[appsv1.DaemonSet](ctx, nc.api, nc.o.Namespace, naming.Undo)
 	if err != nil {
 		return p, nc.api.Explain(nc.set, err)
 	}
@@ -274,7 +260,7 @@ func (nc *nodeCleaner) poll(ctx context.Context, steps int) (p cleanProgress, er
 		return p, err
 	}
 	pods, err := kube.List[corev1.Pod](ctx, nc.api, nc.o.Namespace, metav1.ListOptions{
-		LabelSelector: selectorText(naming.UndoComponent),
+		LabelSelector: naming.SelectorText(naming.UndoComponent),
 	})
 	if err != nil {
 		return p, fmt.Errorf("the pods of %s at %s: %w", nc.set, nc.api.Host, err)
@@ -307,10 +293,10 @@ func (nc *nodeCleaner) await(ctx context.Context, steps int) (p cleanProgress, c
 			nc.report(progress.Step{Object: nc.set.String(), Did: progress.Waiting, Text: fmt.Sprintf("step %d of %d: %d of %d nodes",
 				steps, undoSteps, done, done+len(p.pending)+p.missing)})
 		case time.Since(since) > cleanTimeout:
-			why, err := nc.rollouts.diagnose(ctx, nc.set, naming.UndoComponent)
-			return p, why.why, err
+			why, err := nc.rollouts.Cause(ctx, nc.set, naming.UndoComponent)
+			return p, why, err
 		}
-		wait.Sleep(ctx, pollInterval+time.Duration(len(p.done)+len(p.pending))*time.Second/(10*podsPerSecond))
+		wait.Sleep(ctx, rollout.PollInterval+time.Duration(len(p.done)+len(p.pending))*time.Second/(10*rollout.PodsPerSecond))
 	}
 }
 
@@ -329,7 +315,7 @@ func (nc *nodeCleaner) finish(ctx context.Context) error {
 		remains[text] = append(remains[text], pod.Spec.NodeName)
 	}
 	for _, text := range slices.Sorted(maps.Keys(remains)) {
-		step := progress.Step{Object: summarizeNodes(remains[text]), Did: progress.Left, Text: text}
+		step := progress.Step{Object: progress.Nodes(remains[text]), Did: progress.Left, Text: text}
 		if text == "" {
 			step.Did = progress.Ready
 			step.Text = "cleaned"
@@ -378,7 +364,7 @@ func (nc *nodeCleaner) stop(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout)
 	defer cancel()
-	err := nc.api.delete(ctx, nc.set, nc.report)
+	err := nc.api.Delete(ctx, nc.set, nc.report)
 	if err != nil && ctx.Err() != nil {
 		nc.report(progress.LeftWithWarning(nc.set.String(), "its pods are still terminating"))
 		return nil
@@ -392,7 +378,7 @@ func (nc *nodeCleaner) releasePods(ctx context.Context) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var running sync.WaitGroup
 	running.Go(func() {
-		for wait.Sleep(ctx, 2*pollInterval) {
+		for wait.Sleep(ctx, 2*rollout.PollInterval) {
 			// The caller's own requests report errors.
 			pods, _ := kube.List[corev1.Pod](ctx, nc.api, nc.o.Namespace, metav1.ListOptions{
 				LabelSelector: naming.LabelName + "=causeway",
@@ -436,7 +422,7 @@ func (nc *nodeCleaner) removeTaints(ctx context.Context) error {
 	}
 	if len(untainted) > 0 {
 		nc.report(progress.Step{
-			Object: "startup taint of " + summarizeNodes(untainted), Did: progress.Deleted,
+			Object: "startup taint of " + progress.Nodes(untainted), Did: progress.Deleted,
 			Text: "if a node pool sets it, remove it there too, or new nodes will run no pods",
 		})
 	}

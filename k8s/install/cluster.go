@@ -7,34 +7,30 @@ import (
 	"causeway/k8s/install/internal/crds"
 	"causeway/k8s/install/internal/detect"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/internal/rollout"
 )
 
 // Cluster is a client for a Kubernetes cluster's API server.
 type Cluster struct {
-	api       *apiClient
+	api       *kube.Client
 	detector  detect.Detector
 	preflight *preflight // a pointer keeps Cluster comparable
 	crds      crds.Manager
-	rollouts  rolloutWaiter
+	rollouts  rollout.Waiter
 }
 
 // Open returns a client without connecting.
 func Open(cfg *rest.Config) (*Cluster, error) {
-	client, err := kube.Open(cfg)
+	api, err := kube.Open(cfg)
 	if err != nil {
 		return nil, err
 	}
 
-	api := &apiClient{client}
-	det := detect.New(client)
-	return &Cluster{
-		api: api, detector: det, preflight: &preflight{api, det, api.installed}, crds: crds.NewManager(client),
-		rollouts: rolloutWaiter{api},
-	}, nil
+	det := detect.New(api)
+	c := &Cluster{api: api, detector: det, crds: crds.NewManager(api), rollouts: rollout.NewWaiter(api)}
+	c.preflight = &preflight{api, det, c.Installed}
+	return c, nil
 }
-
-// apiClient adds the operations that know an installation's objects, or report Steps.
-type apiClient struct{ *kube.Client }
 
 // ClusterNameOf returns the default cluster name for a kubeconfig context. For
 // the contexts that aws, eksctl and gcloud write, it is the name of the cloud's

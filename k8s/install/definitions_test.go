@@ -166,7 +166,7 @@ func testAbsentCRDs(t *testing.T, cp *controlPlane, c *testClient) {
 	defer stop()
 	for round := range 2 { // absent from the start, then deleted while watched
 		for _, e := range all {
-			must(c.api.delete(ctx, e, func(progress.Step) {}))
+			must(c.api.Delete(ctx, e, func(progress.Step) {}))
 		}
 		if round == 0 {
 			running.Go(func() { source.Run(ctx) })
@@ -178,7 +178,7 @@ func testAbsentCRDs(t *testing.T, cp *controlPlane, c *testClient) {
 			return policies.Listed() && time.Since(*lastMiss.Load()) > 10*time.Second
 		})
 		watched.Clear()
-		must(c.api.apply(ctx, all, false, false, func(progress.Step) {}))
+		must(c.api.Apply(ctx, all, false, false, func(progress.Step) {}))
 		start := time.Now()
 		for _, e := range all {
 			resource, _, _ := strings.Cut(e.GetName(), ".")

@@ -10,7 +10,6 @@ import (
 	rbacv1 "k8s.io/api/rbac/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
 	"causeway/internal/dev/testenv"
 	"causeway/k8s/install/internal/chart"
@@ -57,21 +56,6 @@ func TestRulesNameTheEmbeddedCRDs(t *testing.T) {
 	}
 	if want := slices.Sorted(slices.Values(rbac.GatewayCRDNames())); !slices.Equal(names, want) {
 		t.Errorf("embedded %q, want %q", names, want)
-	}
-}
-
-func TestControllerProgress(t *testing.T) {
-	for _, c := range []struct {
-		replicas, updated, ready int64
-		done                     bool
-	}{{2, 2, 2, true}, {2, 2, 1, false}, {3, 2, 2, false}, {3, 1, 3, false}} {
-		_, done, err := rolloutProgress(&unstructured.Unstructured{Object: map[string]any{
-			"kind": "Deployment", "spec": map[string]any{"replicas": int64(2)},
-			"status": map[string]any{"replicas": c.replicas, "updatedReplicas": c.updated, "readyReplicas": c.ready},
-		}})
-		if done != c.done || err != nil {
-			t.Errorf("%+v: %t, %v", c, done, err)
-		}
 	}
 }
 
@@ -142,7 +126,7 @@ func TestGatewayCRDOwnership(t *testing.T) {
 	must(c.api.Resource(other).Create(ctx, other.Unstructured, metav1.CreateOptions{}))
 	must(nil, c.crds.RemoveDefinitions(ctx, true, report))
 	want("purged while another controller uses them", map[string]string{"gateways": current, "gatewayclasses": current})
-	must(nil, errors.Join(c.api.delete(ctx, other, report), c.crds.RemoveDefinitions(ctx, false, report)))
+	must(nil, errors.Join(c.api.Delete(ctx, other, report), c.crds.RemoveDefinitions(ctx, false, report)))
 	want("uninstalled", map[string]string{"gateways": current})
 	must(nil, c.crds.RemoveDefinitions(ctx, true, report))
 	want("purged", map[string]string{"gateways": "missing", "referencegrants": "v1.2.0"})

@@ -33,7 +33,7 @@ func (c *Cluster) Stored(ctx context.Context, namespace string) (*options.Option
 	if !errors.Is(err, ErrHelmRelease) {
 		return o, err
 	}
-	stored, err := kube.Find[corev1.ConfigMap](ctx, c.api.Client, namespace, OptionsName)
+	stored, err := kube.Find[corev1.ConfigMap](ctx, c.api, namespace, OptionsName)
 	if err != nil {
 		return nil, err
 	} else if stored == nil {
@@ -43,7 +43,7 @@ func (c *Cluster) Stored(ctx context.Context, namespace string) (*options.Option
 	if o, err = options.ParseStored(stored, yaml.UnmarshalStrict); err != nil {
 		return nil, err
 	}
-	c.api.followGrowth(ctx, stored, o)
+	followGrowth(ctx, c.api, stored, o)
 	return o, nil
 }
 
@@ -71,9 +71,9 @@ func (c *Cluster) HandOver(ctx context.Context, namespace string, h Handover, re
 		if e.String() == chart.GatewayClass().String() {
 			continue
 		}
-		err := c.api.handOver(ctx, e, namespace, h)
+		err := c.handOver(ctx, e, namespace, h)
 		for apierrors.IsConflict(err) { // Its controller has updated its status.
-			err = c.api.handOver(ctx, e, namespace, h)
+			err = c.handOver(ctx, e, namespace, h)
 		}
 		switch {
 		case apierrors.IsNotFound(err): // Helm creates it.
@@ -88,8 +88,8 @@ func (c *Cluster) HandOver(ctx context.Context, namespace string, h Handover, re
 
 // handOver also gives the CLI's fields to the new field manager. Server-side apply,
 // which Helm 4 uses, could otherwise neither change nor remove them.
-func (c *apiClient) handOver(ctx context.Context, e kube.Entry, namespace string, h Handover) error {
-	has, err := c.Resource(e).Get(ctx, e.GetName(), metav1.GetOptions{})
+func (c *Cluster) handOver(ctx context.Context, e kube.Entry, namespace string, h Handover) error {
+	has, err := c.api.Resource(e).Get(ctx, e.GetName(), metav1.GetOptions{})
 	if err != nil {
 		return err
 	}
@@ -111,7 +111,7 @@ func (c *apiClient) handOver(ctx context.Context, e kube.Entry, namespace string
 	if err != nil {
 		return err
 	}
-	_, err = c.Resource(e).Patch(ctx, e.GetName(), types.MergePatchType, patch,
+	_, err = c.api.Resource(e).Patch(ctx, e.GetName(), types.MergePatchType, patch,
 		metav1.PatchOptions{FieldManager: h.FieldManager})
 	return err
 }

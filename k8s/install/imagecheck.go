@@ -20,6 +20,7 @@ import (
 	"causeway/k8s/install/internal/chart"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/podstatus"
+	"causeway/k8s/install/internal/rollout"
 	"causeway/k8s/install/options"
 	"causeway/k8s/install/progress"
 )
@@ -64,7 +65,7 @@ func (c *Cluster) CheckUpgradeImage(
 	report(progress.Step{Object: "image " + o.Image, Did: progress.Waiting, Text: "running it in a test pod"})
 	bounded, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	found, err := c.api.imageVersion(bounded, o)
+	found, err := c.imageVersion(bounded, o)
 
 	switch {
 	case ctx.Err() != nil:
@@ -104,7 +105,7 @@ func flagsNewerThan(o *options.Options, target string) (flags []string) {
 // CheckRollbackImage runs the options' image in a pod, and returns its version. It
 // rejects all but the previous one: the tag may have been deleted or moved since the upgrade.
 func (c *Cluster) CheckRollbackImage(ctx context.Context, o options.Options) (string, error) {
-	found, err := c.api.imageVersion(ctx, o)
+	found, err := c.imageVersion(ctx, o)
 	if err != nil && !errors.Is(err, errNoVersion) {
 		return "", fmt.Errorf("%w; %s proceeds anyway", err, helmvalues.Setting("check", false))
 	}
@@ -120,13 +121,13 @@ func (c *Cluster) CheckRollbackImage(ctx context.Context, o options.Options) (st
 }
 
 // imageVersion has a pod print the version of the options' image.
-func (c *apiClient) imageVersion(ctx context.Context, o options.Options) (string, error) {
+func (c *Cluster) imageVersion(ctx context.Context, o options.Options) (string, error) {
 	pod, err := chart.ImageCheckPod(o)
 	if err != nil {
 		return "", err
 	}
 
-	pod, err = kube.Create(ctx, c, pod)
+	pod, err = kube.Create(ctx, c.api, pod)
 	if err != nil {
 		return "", fmt.Errorf("the image %s is not verified: create a pod: %w", o.Image, err)
 	}
@@ -135,7 +136,7 @@ func (c *apiClient) imageVersion(ctx context.Context, o options.Options) (string
 		defer cancel()
 		e := kube.OfKind("v1", "Pod")
 		e.SetNamespace(pod.Namespace)
-		_ = c.Resource(e).Delete(ctx, pod.Name, metav1.DeleteOptions{}) // Its deadline ends it anyway.
+		_ = c.api.Resource(e).Delete(ctx, pod.Name, metav1.DeleteOptions{}) // Its deadline ends it anyway.
 	}()
 
 	output, err := c.outputOf(ctx, pod.Namespace, pod.Name)
@@ -152,19 +153,19 @@ func (c *apiClient) imageVersion(ctx context.Context, o options.Options) (string
 	return match[1], nil
 }
 
-// outputOf waits until a pod has succeeded, and returns its log.
-func (c *apiClient) outputOf(ctx context.Context, namespace, name string) (string, error) {
+// outputOf waits until a pod has podstatus.Succeeded, and returns its log.
+func (c *Cluster) outputOf(ctx context.Context, namespace, name string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, podDeadline)
 	defer cancel()
 
 	var firstFailedPull time.Time
 	for {
-		pod, err := kube.Get[corev1.Pod](ctx, c, namespace, name)
+		pod, err := kube.Get[corev1.Pod](ctx, c.api, namespace, name)
 		if err != nil {
 			return "", err
 		}
 		if pod.Status.Phase == corev1.PodSucceeded {
-			log, err := c.Core.Get().AbsPath("/api/v1/namespaces", namespace, "pods", name, "log").DoRaw(ctx)
+			log, err := c.api.Core.Get().AbsPath("/api/v1/namespaces", namespace, "pods", name, "log").DoRaw(ctx)
 			return string(log), err
 		}
 		if err := failureOf(pod); err != nil {
@@ -175,7 +176,7 @@ func (c *apiClient) outputOf(ctx context.Context, namespace, name string) (strin
 		if pullFailed && firstFailedPull.IsZero() {
 			firstFailedPull = time.Now()
 		}
-		expired := !wait.Sleep(ctx, pollInterval)
+		expired := !wait.Sleep(ctx, rollout.PollInterval)
 		switch {
 		case pullFailed && (expired || time.Since(firstFailedPull) > pullTimeout):
 			return "", fmt.Errorf("%w: %s", errBrokenImage, describePod(pod))

@@ -44,19 +44,15 @@ func NewStoreToken() string { return strings.ToLower(rand.Text()) }
 // Installed returns the options of the installation in a namespace, or
 // ErrNotInstalled if there is none.
 func (c *Cluster) Installed(ctx context.Context, namespace string) (*options.Options, error) {
-	return c.api.installed(ctx, namespace)
-}
-
-func (c *apiClient) installed(ctx context.Context, namespace string) (*options.Options, error) {
-	configMap, err := kube.Get[corev1.ConfigMap](ctx, c, namespace, OptionsName)
+	configMap, err := kube.Get[corev1.ConfigMap](ctx, c.api, namespace, OptionsName)
 	switch {
 	case apierrors.IsNotFound(err):
 		if release := c.helmRelease(ctx, namespace); release != "" {
 			return nil, c.managedByHelm(namespace, release)
 		}
-		return nil, fmt.Errorf("%w in the namespace %s of %s", ErrNotInstalled, namespace, c.Host)
+		return nil, fmt.Errorf("%w in the namespace %s of %s", ErrNotInstalled, namespace, c.api.Host)
 	case err != nil:
-		return nil, fmt.Errorf("the API server %s: %w", c.Host, err)
+		return nil, fmt.Errorf("the API server %s: %w", c.api.Host, err)
 	}
 	o, err := options.ParseStored(configMap, yaml.UnmarshalStrict)
 	if err != nil {
@@ -64,12 +60,12 @@ func (c *apiClient) installed(ctx context.Context, namespace string) (*options.O
 			namespace, OptionsName, err)
 	}
 
-	c.followGrowth(ctx, configMap, o)
+	followGrowth(ctx, c.api, configMap, o)
 	if o.Release == "" {
 		return o, nil
 	}
 	// After helm uninstall, the CLI can reinstall or purge what remains.
-	if agents, err := kube.Find[appsv1.DaemonSet](ctx, c.Client, namespace, AgentName); err != nil {
+	if agents, err := kube.Find[appsv1.DaemonSet](ctx, c.api, namespace, AgentName); err != nil {
 		return nil, err
 	} else if agents != nil && agents.DeletionTimestamp == nil {
 		return nil, c.managedByHelm(namespace, o.Release)
@@ -78,16 +74,16 @@ func (c *apiClient) installed(ctx context.Context, namespace string) (*options.O
 	return o, nil
 }
 
-func (c *apiClient) managedByHelm(namespace, release string) error {
+func (c *Cluster) managedByHelm(namespace, release string) error {
 	return fmt.Errorf("%w by this command in the namespace %s of %s, but %w: "+
 		"use helm upgrade or helm uninstall for its release %s",
-		ErrNotInstalled, namespace, c.Host, ErrHelmRelease, release)
+		ErrNotInstalled, namespace, c.api.Host, ErrHelmRelease, release)
 }
 
 // helmRelease returns the Helm release that owns a namespace's agents, or "" if
 // there is none or the user cannot read them.
-func (c *apiClient) helmRelease(ctx context.Context, namespace string) string {
-	agents, err := kube.Get[appsv1.DaemonSet](ctx, c, namespace, AgentName)
+func (c *Cluster) helmRelease(ctx context.Context, namespace string) string {
+	agents, err := kube.Get[appsv1.DaemonSet](ctx, c.api, namespace, AgentName)
 	if err != nil {
 		return ""
 	}
@@ -104,19 +100,19 @@ func (c *Cluster) Install(ctx context.Context, o options.Options, s Settings) er
 	if err := c.admit(ctx, has, o); err != nil {
 		return err
 	}
-	if err := c.api.checkAuthority(ctx, o.Namespace); err != nil {
+	if err := c.checkAuthority(ctx, o.Namespace); err != nil {
 		return err
 	}
 	objects, err := chart.Objects(o)
 	if err != nil {
 		return err
 	}
-	markInstaller(objects, c.api.installerOf(ctx, o, s))
+	markInstaller(objects, c.installerOf(ctx, o, s))
 	all, err := kube.Entries(objects)
 	if err != nil {
 		return err
 	}
-	all = c.api.supported(ctx, all, s.Report)
+	all = chart.Supported(ctx, c.api, all, s.Report)
 	types, err := c.crds.DefinitionsToApply(ctx, s.Report, crds.InstalledByUs)
 	if err != nil {
 		return err
@@ -138,12 +134,12 @@ func (c *Cluster) Install(ctx context.Context, o options.Options, s Settings) er
 	// the objects that use it.
 	first := slices.Concat(all[:2], types)
 	rest := all[2:]
-	all, err = c.api.withLiveStore(ctx, slices.Concat(first, rest))
+	all, err = withLiveStore(ctx, c.api, slices.Concat(first, rest))
 	if err != nil {
 		return err
 	}
 	if s.DryRun {
-		if err := c.api.apply(ctx, all, s.ForceConflicts, true, s.Report); err != nil {
+		if err := c.api.Apply(ctx, all, s.ForceConflicts, true, s.Report); err != nil {
 			return err
 		}
 		if err := c.removeDisabled(ctx, has, o, s); err != nil {
@@ -151,7 +147,7 @@ func (c *Cluster) Install(ctx context.Context, o options.Options, s Settings) er
 		}
 		return c.ensureAuthority(ctx, o, true, s.Report)
 	}
-	if err := c.api.apply(ctx, all, s.ForceConflicts, true, func(progress.Step) {}); err != nil {
+	if err := c.api.Apply(ctx, all, s.ForceConflicts, true, func(progress.Step) {}); err != nil {
 		return err
 	}
 	if err := keepAgentWrites(ctx, c.api, has, o, s.Report); err != nil {
@@ -160,16 +156,16 @@ func (c *Cluster) Install(ctx context.Context, o options.Options, s Settings) er
 	if err := c.removeDisabled(ctx, has, o, s); err != nil {
 		return err
 	}
-	if err := c.api.apply(ctx, first, s.ForceConflicts, false, s.Report); err != nil {
+	if err := c.api.Apply(ctx, first, s.ForceConflicts, false, s.Report); err != nil {
 		return err
 	}
 	if err := c.ensureAuthority(ctx, o, false, s.Report); err != nil {
 		return err
 	}
-	if err := c.api.prepareStore(ctx, o, s.Report); err != nil {
+	if err := prepareStore(ctx, c.api, o, s.Report); err != nil {
 		return err
 	}
-	if rest, err = c.api.withoutReplicas(ctx, rest); err != nil {
+	if rest, err = withoutReplicas(ctx, c.api, rest); err != nil {
 		return err
 	}
 	if o.Gateway.Enabled {
@@ -177,5 +173,5 @@ func (c *Cluster) Install(ctx context.Context, o options.Options, s Settings) er
 			return err
 		}
 	}
-	return c.api.apply(ctx, rest, s.ForceConflicts, false, s.Report)
+	return c.api.Apply(ctx, rest, s.ForceConflicts, false, s.Report)
 }

@@ -16,6 +16,7 @@ import (
 	"causeway/k8s/etcdkeeper"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/naming"
+	"causeway/k8s/install/internal/podstatus"
 	"causeway/observe/api"
 )
 
@@ -48,11 +49,11 @@ func setsEnv(name string) func(*corev1.PodSpec) bool {
 
 // CheckVersion rejects an installation whose objects are of an unsupported version.
 func (c *Cluster) CheckVersion(ctx context.Context, namespace string) error {
-	agents, err := c.api.agentsToCheck(ctx, namespace)
+	agents, err := c.agentsToCheck(ctx, namespace)
 	if agents == nil {
 		return err
 	}
-	return c.api.checkObjectVersions(ctx, agents)
+	return c.checkObjectVersions(ctx, agents)
 }
 
 // CheckAgentVersions is CheckVersion for a caller that can ask an agent for its status.
@@ -61,7 +62,7 @@ func (c *Cluster) CheckVersion(ctx context.Context, namespace string) error {
 func (c *Cluster) CheckAgentVersions(
 	ctx context.Context, namespace string, ask func(context.Context) (*api.Status, error), skipChecks bool,
 ) error {
-	agents, err := c.api.agentsToCheck(ctx, namespace)
+	agents, err := c.agentsToCheck(ctx, namespace)
 	if agents == nil {
 		return err
 	}
@@ -81,7 +82,7 @@ func (c *Cluster) CheckAgentVersions(
 	if answered {
 		err = checkNodeVersions(status)
 	} else { // A failed upgrade leaves agents down, and this change may be its repair.
-		err = c.api.checkObjectVersions(ctx, agents)
+		err = c.checkObjectVersions(ctx, agents)
 	}
 	if errors.Is(err, version.ErrUnsupported) {
 		return fmt.Errorf("%w; if that is done, %s proceeds anyway", err, helmvalues.Setting("check", false))
@@ -91,12 +92,12 @@ func (c *Cluster) CheckAgentVersions(
 
 // agentsToCheck returns the agents' DaemonSet, or nil if the version cannot matter.
 // Without agents, only data remains, and that of any version opens.
-func (c *apiClient) agentsToCheck(ctx context.Context, namespace string) (*appsv1.DaemonSet, error) {
-	agents, err := kube.Get[appsv1.DaemonSet](ctx, c, namespace, AgentName)
+func (c *Cluster) agentsToCheck(ctx context.Context, namespace string) (*appsv1.DaemonSet, error) {
+	agents, err := kube.Get[appsv1.DaemonSet](ctx, c.api, namespace, AgentName)
 	if kube.Unreadable(err) { // A user who may not read it cannot apply it either.
 		return nil, nil
 	} else if err != nil {
-		return nil, fmt.Errorf("the API server %s: %w", c.Host, err)
+		return nil, fmt.Errorf("the API server %s: %w", c.api.Host, err)
 	}
 
 	// A CLI that has this check has applied it, so whatever runs now needs a repair.
@@ -121,7 +122,7 @@ func checkNodeVersions(status *api.Status) error {
 	return nil
 }
 
-func (c *apiClient) checkObjectVersions(ctx context.Context, agents *appsv1.DaemonSet) error {
+func (c *Cluster) checkObjectVersions(ctx context.Context, agents *appsv1.DaemonSet) error {
 	subject := "the installation in the namespace " + agents.Namespace
 
 	// After a handover, Helm keeps the CLI's annotation and never updates it.
@@ -134,9 +135,9 @@ func (c *apiClient) checkObjectVersions(ctx context.Context, agents *appsv1.Daem
 
 	// Pods count and not their controllers, which kubectl replaces while the Job runs.
 	for component, isSupported := range templateMarks {
-		pods, err := kube.List[corev1.Pod](ctx, c, agents.Namespace, metav1.ListOptions{LabelSelector: selectorText(component)})
+		pods, err := kube.List[corev1.Pod](ctx, c.api, agents.Namespace, metav1.ListOptions{LabelSelector: naming.SelectorText(component)})
 		if err != nil {
-			return fmt.Errorf("the API server %s: list Causeway's Pods: %w", c.Host, err)
+			return fmt.Errorf("the API server %s: list Causeway's Pods: %w", c.api.Host, err)
 		}
 		if runsUnsupported(pods, isSupported) {
 			return version.Check(subject, "")
@@ -152,7 +153,7 @@ func runsUnsupported(pods []corev1.Pod, isSupported func(*corev1.PodSpec) bool) 
 	for _, pod := range pods {
 		if isSupported(&pod.Spec) {
 			supported++
-		} else if isReady(&pod) {
+		} else if podstatus.IsReady(&pod) {
 			return true
 		}
 	}

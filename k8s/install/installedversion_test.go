@@ -79,7 +79,7 @@ func (in installation) serve(t *testing.T) *Cluster {
 func (in installation) list(t *testing.T, selector string) corev1.PodList {
 	list := corev1.PodList{APIVersion: "v1", Kind: "PodList"}
 	for component := range templateMarks {
-		if selector != selectorText(component) {
+		if selector != naming.SelectorText(component) {
 			continue
 		}
 		pods, replaced := in.pods[component]

@@ -26,13 +26,13 @@ const annotationInstaller = "causeway.io/installer"
 
 // installerOf returns the value of annotationInstaller for the options' image. A rollback
 // finds its image by it, so it must not advance while the previous version runs.
-func (c *apiClient) installerOf(ctx context.Context, o options.Options, s Settings) string {
+func (c *Cluster) installerOf(ctx context.Context, o options.Options, s Settings) string {
 	if s.ImageVersion != "" {
 		return s.ImageVersion
 	}
 
 	// If this read fails, so does the apply that follows it.
-	agents, err := kube.Get[appsv1.DaemonSet](ctx, c, o.Namespace, AgentName)
+	agents, err := kube.Get[appsv1.DaemonSet](ctx, c.api, o.Namespace, AgentName)
 	switch {
 	case err != nil:
 		return version.Number // It is a new installation.
@@ -56,7 +56,7 @@ func markInstaller(objects []runtime.Object, installer string) {
 // or "" if their DaemonSet's history does not reach back that far.
 func (c *Cluster) RollbackImage(ctx context.Context, namespace string) (string, error) {
 	all, err := kube.List[appsv1.ControllerRevision](ctx, c.api, namespace, metav1.ListOptions{
-		LabelSelector: selectorText(naming.AgentComponent),
+		LabelSelector: naming.SelectorText(naming.AgentComponent),
 	})
 	if err != nil {
 		return "", fmt.Errorf("the API server %s: list ControllerRevisions: %w", c.api.Host, err)

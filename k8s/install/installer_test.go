@@ -27,7 +27,7 @@ func TestInstallerFollowsTheImage(t *testing.T) {
 		})
 
 		o := options.Options{Namespace: DefaultNamespace, Image: c.image}
-		if got := cluster.api.installerOf(t.Context(), o, c.settings); got != c.want {
+		if got := cluster.installerOf(t.Context(), o, c.settings); got != c.want {
 			t.Errorf("%s: got %q, want %q", name, got, c.want)
 		}
 	}

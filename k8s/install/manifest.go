@@ -19,7 +19,7 @@ func Manifest(o options.Options) ([]byte, error) {
 // Manifest is like the function Manifest, but omits and reports the objects
 // that this cluster's version does not support.
 func (c *Cluster) Manifest(ctx context.Context, o options.Options, report func(progress.Step)) ([]byte, error) {
-	return manifest(o, func(all []kube.Entry) []kube.Entry { return c.api.supported(ctx, all, report) })
+	return manifest(o, func(all []kube.Entry) []kube.Entry { return chart.Supported(ctx, c.api, all, report) })
 }
 
 func manifest(o options.Options, filter func([]kube.Entry) []kube.Entry) ([]byte, error) {

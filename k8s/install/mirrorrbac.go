@@ -17,11 +17,11 @@ import (
 // keepAgentWrites binds mirrorRoleName for the old agents when a change turns
 // on the node API. Their slices would otherwise be stale for as long as one of them
 // leads. The controller deletes the binding; see k8s.MirrorGuard.EndUpgrade.
-func keepAgentWrites(ctx context.Context, c *apiClient, has *options.Options, o options.Options, report func(progress.Step)) error {
+func keepAgentWrites(ctx context.Context, c *kube.Client, has *options.Options, o options.Options, report func(progress.Step)) error {
 	if has == nil || has.HasNodeAPI() || !o.HasNodeAPI() {
 		return nil
 	}
-	owner, err := kube.Find[rbacv1.ClusterRole](ctx, c.Client, "", AgentName)
+	owner, err := kube.Find[rbacv1.ClusterRole](ctx, c, "", AgentName)
 	if owner == nil {
 		return err
 	}
@@ -40,8 +40,8 @@ func keepAgentWrites(ctx context.Context, c *apiClient, has *options.Options, o 
 		return err
 	}
 	// The controller takes its creation for the start of the change.
-	if err := c.delete(ctx, all[0], func(progress.Step) {}); err != nil {
+	if err := c.Delete(ctx, all[0], func(progress.Step) {}); err != nil {
 		return err
 	}
-	return c.apply(ctx, all, true, false, report)
+	return c.Apply(ctx, all, true, false, report)
 }

@@ -7,8 +7,8 @@ const DefaultNamespace = naming.DefaultNamespace
 
 // Names of objects.
 const (
-	AgentName = naming.Agent    // ServiceAccount, ClusterRole, ConfigMap, DaemonSet
-	StoreName = "causeway-etcd" // ServiceAccount, Role, Service, StatefulSet, PodDisruptionBudget
+	AgentName = naming.Agent // ServiceAccount, ClusterRole, ConfigMap, DaemonSet
+	StoreName = naming.Store // ServiceAccount, Role, Service, StatefulSet, PodDisruptionBudget
 	// AuthorityName names the Secret that holds the cluster's CA as ca.crt and
 	// ca.key.
 	AuthorityName = naming.Authority
@@ -33,21 +33,15 @@ const (
 	// DNSName names the objects of the DNS server for clusterset.local.
 	DNSName = "causeway-dns"
 	// UIName names the objects of the shared UI.
-	UIName = "causeway-ui" // also policy.UIPolicy
+	UIName = naming.UI
 	// WorkloadCAName names the Secret in which the controller keeps the workload CA.
 	WorkloadCAName = naming.WorkloadCA
 	// ReaderName and OperatorName are the ClusterRoles for users of "clustermesh --context".
-	ReaderName   = "causeway-reader"
+	ReaderName   = naming.Reader
 	OperatorName = "causeway-operator"
 
-	// quotaName names the ResourceQuota that admits the priority classes.
-	quotaName = "causeway-priorities"
-	// undoName names the DaemonSet that cleans the nodes during an uninstall.
-	undoName = "causeway-undo"
 	// mirrorRoleName names the ClusterRole of agents that do not write through the controller.
 	mirrorRoleName = "causeway-agent-mirror"
-	// networkConditionName names the objects that let an agent clear the condition NetworkUnavailable.
-	networkConditionName = "causeway-agent-network"
 )
 
 // Parts of the pods.
@@ -57,7 +51,7 @@ const (
 	// ControllerSocket is the path of the admin API in that container.
 	ControllerSocket = "/run/controller/admin.sock"
 	// NodeCredentialsFlag is among the container's arguments if agents have no CA key.
-	NodeCredentialsFlag = "--node-credentials"
+	NodeCredentialsFlag = naming.NodeCredentialsFlag
 	// ExternalCIDRsEnv is the default of the controller's --external-backend-cidrs. It has
 	// CIDRs separated by commas, or "none".
 	ExternalCIDRsEnv = "CAUSEWAY_EXTERNAL_BACKEND_CIDRS"

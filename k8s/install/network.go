@@ -13,6 +13,7 @@ import (
 
 	"causeway/internal/helmvalues"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/internal/naming"
 	"causeway/k8s/install/internal/podnetwork"
 	"causeway/k8s/install/options"
 )
@@ -116,10 +117,6 @@ func networkedAt(p *corev1.Pod) *metav1.Time {
 	return p.Status.StartTime
 }
 
-// annotationPurged on the kube-system Namespace records when a ModeCNI
-// installation was purged. Older pods may still have their network from it.
-const annotationPurged = "causeway.io/purged"
-
 // purgedAt returns when the last installation was purged, or the zero Time.
 func (pf preflight) purgedAt(ctx context.Context) (at time.Time, err error) {
 	system, err := kube.Get[corev1.Namespace](ctx, pf.api, "", metav1.NamespaceSystem)
@@ -129,20 +126,20 @@ func (pf preflight) purgedAt(ctx context.Context) (at time.Time, err error) {
 	if err != nil {
 		return at, fmt.Errorf("the API server %s: Namespace %s: %w", pf.api.Host, metav1.NamespaceSystem, err)
 	}
-	if text := system.Annotations[annotationPurged]; text != "" {
+	if text := system.Annotations[naming.AnnotationPurged]; text != "" {
 		if at, err = time.Parse(time.RFC3339, text); err != nil {
 			return at, fmt.Errorf("the annotation %s of the Namespace %s is not a timestamp: remove it: %w",
-				annotationPurged, metav1.NamespaceSystem, err)
+				naming.AnnotationPurged, metav1.NamespaceSystem, err)
 		}
 	}
 	return at, nil
 }
 
-// markPurged sets annotationPurged for a later installation.
+// markPurged sets naming.AnnotationPurged for a later installation.
 func (c *Cluster) markPurged(ctx context.Context) error {
 	system := &corev1.Namespace{
 		Name:        metav1.NamespaceSystem,
-		Annotations: map[string]string{annotationPurged: time.Now().UTC().Format(time.RFC3339)}}
+		Annotations: map[string]string{naming.AnnotationPurged: time.Now().UTC().Format(time.RFC3339)}}
 	e, err := kube.AsEntry(system)
 	if err != nil {
 		return err

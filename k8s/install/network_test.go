@@ -8,6 +8,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"causeway/k8s/install/internal/naming"
 	"causeway/k8s/install/options"
 )
 
@@ -88,7 +89,7 @@ func testNotTakenFromItself(t *testing.T, c *testClient, o options.Options) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	ns.Annotations[annotationPurged] = "2020-02-02T02:02:02Z"
+	ns.Annotations[naming.AnnotationPurged] = "2020-02-02T02:02:02Z"
 	if _, err := system.Update(t.Context(), ns, metav1.UpdateOptions{}); err != nil {
 		t.Fatal(err)
 	}
@@ -99,7 +100,7 @@ func testNotTakenFromItself(t *testing.T, c *testClient, o options.Options) {
 func TestRecreatedMirrorPodIsNoOtherNetwork(t *testing.T) {
 	for annotations, wantRejected := range map[string]bool{"": true, corev1.MirrorPodAnnotationKey + ": hash": false} {
 		c := clusterOf(t, map[string]string{
-			"kube-system": "{apiVersion: v1, kind: Namespace, metadata: {annotations: {" + annotationPurged + ": '2026-01-01T00:00:00Z'}}}",
+			"kube-system": "{apiVersion: v1, kind: Namespace, metadata: {annotations: {" + naming.AnnotationPurged + ": '2026-01-01T00:00:00Z'}}}",
 			"pods":        "[{metadata: {creationTimestamp: '2026-01-02T00:00:00Z', annotations: {" + annotations + "}}, status: {podIP: 10.1.1.7}}]",
 		})
 		if err := c.preflight.checkUnused(t.Context()); (err != nil) != wantRejected {

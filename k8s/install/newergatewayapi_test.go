@@ -55,7 +55,7 @@ func TestListenerWithAnUnknownFilterIsNotAccepted(t *testing.T) {
 	o := sample.Minimal()
 	access, err := kube.Entries(controllerAccess(o))
 	must(err)
-	must(c.api.apply(ctx, append(access, newerGatewayCRDs(t)...), false, false, func(progress.Step) {}))
+	must(c.api.Apply(ctx, append(access, newerGatewayCRDs(t)...), false, false, func(progress.Step) {}))
 
 	class := chart.GatewayClass()
 	edge := &unstructured.Unstructured{}

@@ -111,7 +111,7 @@ func TestNodeCIDRAllocation(t *testing.T) {
 	}
 	var s podnetwork.Survey
 	testenv.Within(t, 2*time.Minute, "every node has its own CIDR", func() bool {
-		s, err = podnetwork.Take(ctx, c.api.Client)
+		s, err = podnetwork.Take(ctx, c.api)
 		check(err)
 		distinct := map[string]bool{}
 		for _, n := range s.Nodes {

@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"time"
 
+	"causeway/k8s/install/internal/naming"
 	"causeway/k8s/install/internal/nodefiles"
 )
 
@@ -21,7 +22,7 @@ const (
 	// EnvPurge is set during an uninstall that also deletes the node's keys.
 	EnvPurge = "CAUSEWAY_PURGE"
 	// EnvRuntime is the name of the nodes' container runtime, if all have the same.
-	EnvRuntime = "CAUSEWAY_RUNTIME"
+	EnvRuntime = naming.EnvRuntime
 )
 
 // ErrNoNetwork means that the primary CNI plugin has not written its configuration.

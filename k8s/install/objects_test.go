@@ -136,7 +136,7 @@ func TestTemplatesAgreeWithTheConstants(t *testing.T) {
 	all := fmt.Sprint(templateSources(t))
 	for _, constant := range []any{
 		AgentName, StoreName, ControllerName, AuthorityName, OptionsName, DNSName, WorkloadCAName, UIFlowsProxy,
-		ReaderName, OperatorName, quotaName, mirrorRoleName, networkConditionName, ExternalCIDRsEnv, EnvStage,
+		ReaderName, OperatorName, naming.Quota, mirrorRoleName, naming.NetworkCondition, ExternalCIDRsEnv, EnvStage,
 		path.Dir(ControllerSocket), options.DefaultCNIBinDir, options.DefaultCNIConfDir, detect.GKEBinDir, detectedKey, crds.GrantName,
 		installopt.DefaultImage, installopt.SecretsDir, helmvalues.DetectedEnv, api.DefaultSocket,
 		ports.VXLAN, ports.WireGuard, ports.WireGuard2, ports.PolicyProxy, ports.Hubble, ports.UIAgent, ports.OIDC, ports.GlobalDNS,

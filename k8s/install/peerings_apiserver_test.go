@@ -40,7 +40,7 @@ func TestPeeringOriginAndUninstall(t *testing.T) {
 	west.Object["spec"] = map[string]any{"secretRef": map[string]any{"name": "west"}}
 	create := func() declaration.Origin {
 		t.Helper()
-		must(c.api.apply(ctx, []kube.Entry{crd}, false, false, quiet))
+		must(c.api.Apply(ctx, []kube.Entry{crd}, false, false, quiet))
 		testenv.Eventually(t, "the Peering is created", func() bool {
 			_, err := c.api.Resource(west).Create(ctx, west.Unstructured, metav1.CreateOptions{})
 			return err == nil
@@ -50,9 +50,9 @@ func TestPeeringOriginAndUninstall(t *testing.T) {
 		return o
 	}
 	first := create()
-	must(c.api.delete(ctx, west, quiet))
+	must(c.api.Delete(ctx, west, quiet))
 	recreated := create()
-	must(c.api.delete(ctx, crd, quiet))
+	must(c.api.Delete(ctx, crd, quiet))
 	restored := create()
 	if first.Epoch == "" || first.EpochStart.IsZero() || recreated.Epoch != first.Epoch ||
 		recreated.UID == first.UID || restored.Epoch == first.Epoch {

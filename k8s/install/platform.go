@@ -12,10 +12,10 @@ import (
 	"k8s.io/apimachinery/pkg/util/version"
 
 	"causeway/internal/helmvalues"
-	"causeway/internal/phrase"
 	"causeway/k8s"
 	"causeway/k8s/install/internal/podnetwork"
 	"causeway/k8s/install/options"
+	"causeway/k8s/install/progress"
 )
 
 // minimumKernel is the oldest upstream Linux with the BPF features that the agent
@@ -42,7 +42,7 @@ func supportedNodeAffinity() *corev1.Affinity {
 // work. It returns warnings, as about nodes that get no agent. Windows nodes are
 // always left out, and virtual ones only with skipVirtual.
 func (c *Cluster) CheckPlatform(ctx context.Context, o options.Options, skipVirtual bool) (warnings []string, err error) {
-	s, err := podnetwork.Take(ctx, c.api.Client)
+	s, err := podnetwork.Take(ctx, c.api)
 	if err != nil {
 		return nil, err
 	}
@@ -85,11 +85,11 @@ func checkPlatform(s podnetwork.Survey, o options.Options, skipVirtual bool) (wa
 		warnings = append(warnings, fmt.Sprintf("the kernel on %s needs the BPF features of Linux %s as backports, "+
 			"as in RHEL 9.6: the agent probes them, and does not start if one is missing; in that case, "+
 			"use a newer node image, such as Amazon Linux 2023, Azure Linux 3 or Ubuntu 24.04",
-			summarizeNodes(old), minimumKernel))
+			progress.Nodes(old), minimumKernel))
 	}
 	var errs []error
 	for _, reason := range slices.Sorted(maps.Keys(unsupported)) {
-		fact := fmt.Sprintf("%s, used by %s, cannot run Causeway's agent", reason, summarizeNodes(unsupported[reason]))
+		fact := fmt.Sprintf("%s, used by %s, cannot run Causeway's agent", reason, progress.Nodes(unsupported[reason]))
 		switch {
 		case usable == 0:
 			errs = append(errs,
@@ -103,13 +103,4 @@ func checkPlatform(s podnetwork.Survey, o options.Options, skipVirtual bool) (wa
 		}
 	}
 	return warnings, errors.Join(errs...)
-}
-
-// summarizeNodes names the first few nodes, and counts the rest.
-func summarizeNodes(names []string) string {
-	const few = 3
-	if len(names) == 1 {
-		return "node " + names[0]
-	}
-	return "nodes " + phrase.Some(names, few)
 }

@@ -1,6 +1,7 @@
 package install
 
 import (
+	"context"
 	"strings"
 	"testing"
 	"time"
@@ -24,14 +25,22 @@ func testNoPods(t *testing.T, c *testClient, o options.Options) {
 	}
 	agents := metav1.ListOptions{LabelSelector: naming.LabelComponent + "=" + naming.AgentComponent}
 	set := kube.Named("apps/v1", "DaemonSet", o.Namespace, AgentName)
+	set.SetLabels(naming.Labels(naming.AgentComponent))
 	testenv.Within(t, 2*time.Minute, "the API server's reason", func() bool {
 		// The API server may cache the quota for another half minute, and admit
 		// new pods.
 		if err := c.CoreV1().Pods(o.Namespace).DeleteCollection(t.Context(), now, agents); err != nil {
 			t.Fatal(err)
 		}
-		text, done, err := c.rollouts.poll(t.Context(), set, naming.AgentComponent, new(diagnosis))
-		return err == nil && !done && strings.Contains(text, "insufficient quota")
+
+		ctx, stop := context.WithCancel(t.Context())
+		defer stop()
+		var first progress.Step
+		_ = c.rollouts.WaitFor(ctx, set, func(s progress.Step) {
+			first = s
+			stop()
+		})
+		return first.Did == progress.Waiting && strings.Contains(first.Text, "insufficient quota")
 	})
 	if err := c.Install(t.Context(), o, Settings{Report: func(progress.Step) {}}); err != nil {
 		t.Fatal(err)

@@ -19,7 +19,7 @@ func (pf preflight) checkPorts(ctx context.Context, o options.Options) error {
 	if o.Mode != options.ModeChained {
 		return nil
 	}
-	used, err := podnetwork.Ports(ctx, pf.api.Client)
+	used, err := podnetwork.Ports(ctx, pf.api)
 	if err != nil {
 		return fmt.Errorf("find the CNI plugin's UDP ports at %s: %w", pf.api.Host, err)
 	}

@@ -37,7 +37,7 @@ type Preparation struct {
 // Helm values if the caller has called helmvalues.WordForChart.
 func (c *Cluster) Prepare(ctx context.Context, p Preparation, report func(progress.Step)) error {
 	if p.Authority {
-		if err := c.api.checkAuthority(ctx, p.Namespace); kube.FromServer(err) {
+		if err := c.checkAuthority(ctx, p.Namespace); kube.FromServer(err) {
 			return err
 		} else if err != nil {
 			return fmt.Errorf("%w: %w", ErrRejected, err)
@@ -67,7 +67,7 @@ func (c *Cluster) prepareRelease(ctx context.Context, p Preparation, report func
 	if err := keepAgentWrites(ctx, c.api, s.has, s.wanted, report); err != nil {
 		return err
 	}
-	if err := c.api.prepareStore(ctx, s.wanted, report); err != nil {
+	if err := prepareStore(ctx, c.api, s.wanted, report); err != nil {
 		return err
 	}
 	if err := c.record(ctx, s.wanted, s.detected, report); err != nil {
@@ -89,7 +89,7 @@ func (c *Cluster) createUnrendered(ctx context.Context, p Preparation, report fu
 		return err
 	}
 	// kubectl owns their fields if the user has applied the output of "clustermesh crds".
-	if err := c.api.apply(ctx, crds, true, false, report); err != nil {
+	if err := c.api.Apply(ctx, crds, true, false, report); err != nil {
 		return err
 	}
 	if p.Gateway {
@@ -99,22 +99,22 @@ func (c *Cluster) createUnrendered(ctx context.Context, p Preparation, report fu
 		if crds, err = c.crds.GrantDefinitionToApply(ctx, report); err != nil {
 			return err
 		}
-		if err := c.api.apply(ctx, crds, false, false, report); err != nil {
+		if err := c.api.Apply(ctx, crds, false, false, report); err != nil {
 			return err
 		}
 	}
-	return c.api.deleteGatewayClass(ctx, report)
+	return deleteGatewayClass(ctx, c.api, report)
 }
 
 // deleteGatewayClass keeps a class that the user has created.
-func (c *apiClient) deleteGatewayClass(ctx context.Context, report func(progress.Step)) error {
+func deleteGatewayClass(ctx context.Context, api *kube.Client, report func(progress.Step)) error {
 	class := chart.GatewayClass()
-	switch has, err := c.Resource(class).Get(ctx, class.GetName(), metav1.GetOptions{}); {
+	switch has, err := api.Resource(class).Get(ctx, class.GetName(), metav1.GetOptions{}); {
 	case apierrors.IsNotFound(err):
 	case err != nil:
-		return c.Explain(class, err)
+		return api.Explain(class, err)
 	case crds.InstalledByUs(has):
-		return c.delete(ctx, class, report)
+		return api.Delete(ctx, class, report)
 	}
 	return nil
 }
@@ -136,19 +136,19 @@ func (c *Cluster) PrepareGateway(ctx context.Context, report func(progress.Step)
 	if err != nil {
 		return err
 	}
-	if err := c.api.apply(ctx, crds, false, false, report); err != nil {
+	if err := c.api.Apply(ctx, crds, false, false, report); err != nil {
 		return err
 	}
 	if err := c.crds.WaitForGatewayClassCRD(ctx); err != nil {
 		return err
 	}
-	return c.api.apply(ctx, []kube.Entry{chart.GatewayClass()}, false, false, report)
+	return c.api.Apply(ctx, []kube.Entry{chart.GatewayClass()}, false, false, report)
 }
 
 // StopGateway deletes the controller's Deployment and the GatewayClass.
 func (c *Cluster) StopGateway(ctx context.Context, namespace string, report func(progress.Step)) error {
-	if err := c.api.delete(ctx, controllerDeployment(namespace), report); err != nil {
+	if err := c.api.Delete(ctx, controllerDeployment(namespace), report); err != nil {
 		return err
 	}
-	return c.api.delete(ctx, chart.GatewayClass(), report)
+	return c.api.Delete(ctx, chart.GatewayClass(), report)
 }

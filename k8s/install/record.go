@@ -99,5 +99,5 @@ func (c *Cluster) record(ctx context.Context, o options.Options, d detected, rep
 	if err != nil {
 		return err
 	}
-	return c.api.apply(ctx, all, true, false, report)
+	return c.api.Apply(ctx, all, true, false, report)
 }

@@ -26,16 +26,16 @@ import (
 
 // released returns the installed options, or nil for a new installation, and the
 // settings that were detected earlier.
-func (c *apiClient) released(ctx context.Context, namespace string) (has *options.Options, d detected, err error) {
-	stored, err := kube.Find[corev1.ConfigMap](ctx, c.Client, namespace, OptionsName)
+func (c *Cluster) released(ctx context.Context, namespace string) (has *options.Options, d detected, err error) {
+	stored, err := kube.Find[corev1.ConfigMap](ctx, c.api, namespace, OptionsName)
 	if stored == nil {
 		return nil, d, err
 	}
-	agents, err := kube.Find[appsv1.DaemonSet](ctx, c.Client, namespace, AgentName)
+	agents, err := kube.Find[appsv1.DaemonSet](ctx, c.api, namespace, AgentName)
 	if err != nil {
 		return nil, d, err
 	}
-	store, err := kube.Find[appsv1.StatefulSet](ctx, c.Client, namespace, StoreName)
+	store, err := kube.Find[appsv1.StatefulSet](ctx, c.api, namespace, StoreName)
 	if err != nil {
 		return nil, d, err
 	}
@@ -48,7 +48,7 @@ func (c *apiClient) released(ctx context.Context, namespace string) (has *option
 		has.Agent.NodeSelector, has.Agent.Tolerations = schedulingOf(&agents.Spec.Template.Spec)
 	}
 	if store != nil {
-		if err := c.readStore(ctx, has, store); err != nil {
+		if err := readStore(ctx, c.api, has, store); err != nil {
 			return nil, d, err
 		}
 	}
@@ -57,11 +57,11 @@ func (c *apiClient) released(ctx context.Context, namespace string) (has *option
 
 // storedOptions returns nil if the options outlived the installation and its
 // data, or if Helm created nothing after the Job had stored them.
-func (c *apiClient) storedOptions(
+func (c *Cluster) storedOptions(
 	ctx context.Context, stored *corev1.ConfigMap, running bool,
 ) (has *options.Options, d detected, err error) {
 	if !running {
-		if store, err := c.keeper(stored.Namespace).Survey(ctx); err != nil || !store.Used() {
+		if store, err := keeper(c.api, stored.Namespace).Survey(ctx); err != nil || !store.Used() {
 			return nil, d, err
 		}
 	}
@@ -77,14 +77,14 @@ func (c *apiClient) storedOptions(
 
 // revisions returns a component's current and earlier pod templates, by the
 // names of their ControllerRevisions.
-func (c *apiClient) revisions(
-	ctx context.Context, namespace, component string,
+func revisions(
+	ctx context.Context, api *kube.Client, namespace, component string,
 ) (map[string]corev1.PodTemplateSpec, error) {
-	all, err := kube.List[appsv1.ControllerRevision](ctx, c, namespace, metav1.ListOptions{
+	all, err := kube.List[appsv1.ControllerRevision](ctx, api, namespace, metav1.ListOptions{
 		LabelSelector: naming.LabelComponent + "=" + component,
 	})
 	if err != nil {
-		return nil, fmt.Errorf("the API server %s: list ControllerRevisions: %w", c.Host, err)
+		return nil, fmt.Errorf("the API server %s: list ControllerRevisions: %w", api.Host, err)
 	}
 	templates := map[string]corev1.PodTemplateSpec{}
 	for _, revision := range all {
@@ -107,7 +107,7 @@ func templateOf(revision appsv1.ControllerRevision) (corev1.PodTemplateSpec, err
 
 // readStore sets the options that etcd's StatefulSet and volumes reveal, except those
 // that only affect the pods.
-func (c *apiClient) readStore(ctx context.Context, has *options.Options, store *appsv1.StatefulSet) error {
+func readStore(ctx context.Context, api *kube.Client, has *options.Options, store *appsv1.StatefulSet) error {
 	has.Etcd.Token = podnetwork.PodSetting(&store.Spec.Template.Spec, "--initial-cluster-token")
 	for _, claim := range store.Spec.VolumeClaimTemplates {
 		has.Etcd.StorageClass = ""
@@ -116,7 +116,7 @@ func (c *apiClient) readStore(ctx context.Context, has *options.Options, store *
 		}
 		has.Etcd.StorageSize = claim.Spec.Resources.Requests.Storage().String()
 	}
-	objects, err := c.keeper(store.Namespace).Survey(ctx)
+	objects, err := keeper(api, store.Namespace).Survey(ctx)
 	if err != nil {
 		return err
 	}
@@ -154,7 +154,7 @@ func readStorePods(o *options.Options, template *corev1.PodTemplateSpec) {
 	o.Etcd.PriorityClassName = pod.PriorityClassName
 	o.Etcd.PodLabels = template.Labels
 	o.Etcd.PodAnnotations = maps.Clone(template.Annotations)
-	delete(o.Etcd.PodAnnotations, restartedAt)
+	delete(o.Etcd.PodAnnotations, naming.AnnotationRestartedAt)
 	o.APIServer = options.APIServer{}
 	o.ImagePullSecrets = nil
 	if host := podnetwork.PodSetting(pod, "KUBERNETES_SERVICE_HOST"); host != "" {

@@ -14,6 +14,7 @@ import (
 	"causeway/internal/kinds"
 	"causeway/k8s/etcdkeeper"
 	"causeway/k8s/install/internal/chart"
+	"causeway/k8s/install/internal/csidriver"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/naming"
 	"causeway/k8s/install/internal/sweep"
@@ -35,7 +36,7 @@ func (c *Cluster) Uninstall(ctx context.Context, namespace string, purge bool, r
 // Remove is Uninstall with the installation's options, in which the caller may
 // have replaced an image that does not run.
 func (c *Cluster) Remove(ctx context.Context, o *options.Options, purge bool, report func(progress.Step)) error {
-	if err := c.api.checkDriverChange(ctx, o.WorkloadIdentity.DriverName(), ""); err != nil {
+	if err := csidriver.CheckChange(ctx, c.api, o.WorkloadIdentity.DriverName(), ""); err != nil {
 		return err
 	}
 	all, err := chart.Entries(*o)
@@ -53,7 +54,7 @@ func (c *Cluster) Remove(ctx context.Context, o *options.Options, purge bool, re
 	}
 	r := &removal{
 		c: c, o: o, purge: purge, report: report, namespace: all[0], options: all[1], objects: all[2:],
-		sweep: sweep.New(c.api.Client, report),
+		sweep: sweep.New(c.api, report),
 		nodes: &nodeCleaner{api: c.api, rollouts: c.rollouts, o: *o, report: report},
 	}
 	slices.Reverse(r.objects)
@@ -94,7 +95,7 @@ func (r *removal) prepare(ctx context.Context) error {
 			r.objects = r.c.keepUsed(ctx, r.objects, kube.OfKind(k.APIVersion(), k.Name), r.report)
 		}
 	}
-	namespace, err := kube.Find[corev1.Namespace](ctx, r.c.api.Client, "", r.o.Namespace)
+	namespace, err := kube.Find[corev1.Namespace](ctx, r.c.api, "", r.o.Namespace)
 	if namespace == nil || namespace.DeletionTimestamp != nil { // It admits no pod.
 		return err
 	}
@@ -106,7 +107,7 @@ func (r *removal) prepare(ctx context.Context) error {
 			return err
 		}
 	}
-	agents, err := kube.Find[appsv1.DaemonSet](ctx, r.c.api.Client, r.o.Namespace, AgentName)
+	agents, err := kube.Find[appsv1.DaemonSet](ctx, r.c.api, r.o.Namespace, AgentName)
 	if agents == nil || !r.restore {
 		return err
 	}
@@ -168,7 +169,7 @@ func (r *removal) delete(ctx context.Context, match func(kube.Entry) bool) error
 		if !match(e) {
 			continue
 		}
-		if err := r.c.api.delete(ctx, e, r.report); err != nil {
+		if err := deleteOwn(ctx, r.c.api, e, r.report); err != nil {
 			return err
 		}
 	}
@@ -201,7 +202,7 @@ func (r *removal) removeRetained(ctx context.Context) (err error) {
 
 // removeNamespace deletes the namespace or, if it is the user's, the options.
 func (r *removal) removeNamespace(ctx context.Context) error {
-	namespace, err := kube.Find[corev1.Namespace](ctx, r.c.api.Client, "", r.o.Namespace)
+	namespace, err := kube.Find[corev1.Namespace](ctx, r.c.api, "", r.o.Namespace)
 	if namespace == nil {
 		return err
 	}
@@ -224,7 +225,7 @@ func (r *removal) removeNamespace(ctx context.Context) error {
 	case err != nil || namespace.DeletionTimestamp != nil:
 	case r.o.Mode == options.ModeCNI && !r.nodes.complete:
 		r.report(progress.Step{
-			Object: "annotation " + annotationPurged + " of Namespace " + metav1.NamespaceSystem, Did: progress.Left,
+			Object: "annotation " + naming.AnnotationPurged + " of Namespace " + metav1.NamespaceSystem, Did: progress.Left,
 			Text: "it tells a later install that the running pods have Causeway's network",
 		})
 		err = r.c.markPurged(ctx)
@@ -234,13 +235,13 @@ func (r *removal) removeNamespace(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return r.c.api.delete(ctx, last, r.report)
+	return r.c.api.Delete(ctx, last, r.report)
 }
 
 // retainedObjects returns the objects that outlive an installation, other than
 // the options and the namespace.
 func (c *Cluster) retainedObjects(ctx context.Context, o *options.Options) (out []kube.Entry, err error) {
-	store, err := c.api.keeper(o.Namespace).Survey(ctx)
+	store, err := keeper(c.api, o.Namespace).Survey(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -265,17 +266,12 @@ func (c *Cluster) retainedObjects(ctx context.Context, o *options.Options) (out 
 	return kube.Entries(objects)
 }
 
-// delete deletes an object and its dependents, and waits until it is gone.
-func (c *apiClient) delete(ctx context.Context, e kube.Entry, report func(progress.Step)) error {
-	if e.GetKind() == csiDriverKind {
-		if ours, _, err := c.driverOwner(ctx, e.GetName()); err != nil || !ours {
+// deleteOwn deletes one of the chart's objects, unless it is a CSIDriver of other software.
+func deleteOwn(ctx context.Context, api *kube.Client, e kube.Entry, report func(progress.Step)) error {
+	if e.GetKind() == csidriver.Kind {
+		if ours, _, err := csidriver.Owner(ctx, api, e.GetName()); err != nil || !ours {
 			return err
 		}
 	}
-
-	if existed, err := c.Remove(ctx, e); err != nil || !existed {
-		return err
-	}
-	report(progress.Step{Object: e.String(), Did: progress.Deleted})
-	return nil
+	return api.Delete(ctx, e, report)
 }

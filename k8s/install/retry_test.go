@@ -61,7 +61,7 @@ func TestServerErrorsAreRetried(t *testing.T) {
 			if c.method == http.MethodPost {
 				_, err = cluster.api.Resource(e).Create(t.Context(), e.Unstructured, metav1.CreateOptions{})
 			} else {
-				err = cluster.api.apply(t.Context(), []kube.Entry{e, e}, false, false, func(progress.Step) {})
+				err = cluster.api.Apply(t.Context(), []kube.Entry{e, e}, false, false, func(progress.Step) {})
 			}
 			if requests != c.requests || (err != nil) != c.fails || (c.fails && !strings.Contains(err.Error(), "injected")) {
 				t.Errorf("%s: %d requests and error %v, want %d and failure %t", c.name, requests, err, c.requests, c.fails)

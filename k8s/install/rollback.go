@@ -9,7 +9,6 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
-	"k8s.io/apimachinery/pkg/runtime/schema"
 
 	"causeway/internal/kinds"
 	"causeway/internal/version"
@@ -37,7 +36,7 @@ var rejectedOptions = rollback.Loss{
 func (c *Cluster) CheckRollback(ctx context.Context, namespace string) (*options.Options, rollback.Losses, error) {
 	o, err := c.Installed(ctx, namespace)
 	if errors.Is(err, ErrHelmRelease) {
-		o, _, err = c.api.released(ctx, namespace)
+		o, _, err = c.released(ctx, namespace)
 	}
 	if err != nil {
 		return nil, nil, err
@@ -49,7 +48,7 @@ func (c *Cluster) CheckRollback(ctx context.Context, namespace string) (*options
 	lost := rollbackLosses(o)
 	checker := rollback.Checker{
 		Losses: &lost, Chained: o.Mode == options.ModeChained, Gateway: o.Gateway.Enabled,
-		List: func(k kinds.Kind, each func(rollback.Object)) error { return c.api.scan(ctx, k, each) },
+		List: func(k kinds.Kind, each func(rollback.Object)) error { return kube.Scan(ctx, c.api, k, each) },
 	}
 	if checker.Chained {
 		cilium, err := c.detector.FindCilium(ctx)
@@ -59,7 +58,7 @@ func (c *Cluster) CheckRollback(ctx context.Context, namespace string) (*options
 		checker.Cilium = cilium != nil
 	}
 
-	err = errors.Join(checker.Run(), c.api.addControlLosses(ctx, *o, &lost))
+	err = errors.Join(checker.Run(), c.addControlLosses(ctx, *o, &lost))
 	return o, lost, err
 }
 
@@ -89,38 +88,16 @@ func (c *Cluster) CheckRollbackCluster(ctx context.Context, o options.Options) e
 	return c.CheckCluster(ctx, o)
 }
 
-// scan lists a kind in pages. One without a CRD has no objects.
-func (c *apiClient) scan(ctx context.Context, k kinds.Kind, each func(rollback.Object)) error {
-	for versions, page := k.Versions, (metav1.ListOptions{Limit: 500}); len(versions) > 0; {
-		resource := schema.GroupVersionResource{Group: k.Group, Version: versions[0], Resource: k.Resource}
-		list, err := c.Dynamic.Resource(resource).List(ctx, page)
-		if apierrors.IsNotFound(err) {
-			versions = versions[1:]
-			continue
-		} else if err != nil {
-			return fmt.Errorf("the API server %s: list %s: %w", c.Host, k.Resource, err)
-		}
-		for _, item := range list.Items {
-			each(item.Object)
-		}
-		page.Continue = list.GetContinue()
-		if page.Continue == "" {
-			break
-		}
-	}
-	return nil
-}
-
 // FinishRollback waits for the pods of the previous version, which Install or Helm has
 // applied, and removes the CRDs that they do not use. Otherwise
 // the API server would accept access controls that nothing enforces.
 func (c *Cluster) FinishRollback(ctx context.Context, o options.Options, report func(progress.Step)) error {
 	workloads, err := chart.Workloads(o)
 	if err == nil {
-		workloads, err = c.api.existing(ctx, workloads) // With Helm, the former values decide.
+		workloads, err = c.existing(ctx, workloads) // With Helm, the former values decide.
 	}
 	if err == nil {
-		err = c.rollouts.waitForAll(ctx, workloads, report)
+		err = c.rollouts.WaitForAll(ctx, workloads, report)
 	}
 	// One node that fails the rollout must not leave the others tainted.
 	if err := errors.Join(err, c.openNewNodes(ctx, o, report)); err != nil {
@@ -132,7 +109,7 @@ func (c *Cluster) FinishRollback(ctx context.Context, o options.Options, report 
 			s.Text = "it has objects, which nothing enforces"
 			report(s)
 		}) {
-			if err := c.api.delete(ctx, crd, report); err != nil {
+			if err := c.api.Delete(ctx, crd, report); err != nil {
 				return err
 			}
 		}
@@ -152,24 +129,24 @@ func (c *Cluster) openNewNodes(ctx context.Context, o options.Options, report fu
 
 	untainted, err := newnodes.RemoveAll(ctx, c.api.Core)
 	if len(untainted) > 0 {
-		report(progress.Step{Object: "startup taint of " + summarizeNodes(untainted), Did: progress.Deleted})
+		report(progress.Step{Object: "startup taint of " + progress.Nodes(untainted), Did: progress.Deleted})
 	}
 	return err
 }
 
 // existing returns the objects that the cluster has.
-func (c *apiClient) existing(ctx context.Context, objects []runtime.Object) (found []runtime.Object, err error) {
+func (c *Cluster) existing(ctx context.Context, objects []runtime.Object) (found []runtime.Object, err error) {
 	all, err := kube.Entries(kube.WithKinds(objects))
 	if err != nil {
 		return nil, err
 	}
 	for i, e := range all {
-		if has, err := c.Resource(e).Get(ctx, e.GetName(), metav1.GetOptions{}); err == nil {
+		if has, err := c.api.Resource(e).Get(ctx, e.GetName(), metav1.GetOptions{}); err == nil {
 			if has.GetDeletionTimestamp() == nil {
 				found = append(found, objects[i])
 			}
 		} else if !apierrors.IsNotFound(err) {
-			return nil, c.Explain(e, err)
+			return nil, c.api.Explain(e, err)
 		}
 	}
 	return found, nil

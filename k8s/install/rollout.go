@@ -11,13 +11,14 @@ import (
 
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/naming"
+	"causeway/k8s/install/internal/podstatus"
 	"causeway/k8s/install/options"
 )
 
 // checkStoreRollout is checkStoreChange for a StatefulSet whose pods may not run
 // the installed options, because a rollout is under way or has failed.
 func (pf preflight) checkStoreRollout(ctx context.Context, has, o options.Options) error {
-	store, err := kube.Find[appsv1.StatefulSet](ctx, pf.api.Client, o.Namespace, StoreName)
+	store, err := kube.Find[appsv1.StatefulSet](ctx, pf.api, o.Namespace, StoreName)
 	if err != nil {
 		return err
 	} else if store == nil {
@@ -43,9 +44,9 @@ func (pf preflight) checkStoreRollout(ctx context.Context, has, o options.Option
 	// If no member got ready with the new template, a rollback restarts none that works.
 	if current := store.Status.CurrentRevision; current != store.Status.UpdateRevision &&
 		!slices.ContainsFunc(pods, func(p corev1.Pod) bool {
-			return isReady(&p) && p.Labels[appsv1.StatefulSetRevisionLabel] != current
+			return podstatus.IsReady(&p) && p.Labels[appsv1.StatefulSetRevisionLabel] != current
 		}) {
-		templates, err := pf.api.revisions(ctx, o.Namespace, naming.StoreComponent)
+		templates, err := revisions(ctx, pf.api, o.Namespace, naming.StoreComponent)
 		if err != nil {
 			return err
 		}
@@ -59,18 +60,18 @@ func (pf preflight) checkStoreRollout(ctx context.Context, has, o options.Option
 
 // withoutFailedAgents removes the nodes whose agent is not ready. Taking it off
 // such a node loses nothing, and undoes a change that put it there.
-func (c *apiClient) withoutFailedAgents(
-	ctx context.Context, namespace string, nodes []corev1.Node,
+func withoutFailedAgents(
+	ctx context.Context, api *kube.Client, namespace string, nodes []corev1.Node,
 ) ([]corev1.Node, error) {
-	agents, err := kube.List[corev1.Pod](ctx, c, namespace, metav1.ListOptions{
+	agents, err := kube.List[corev1.Pod](ctx, api, namespace, metav1.ListOptions{
 		LabelSelector: naming.LabelComponent + "=" + naming.AgentComponent,
 	})
 	if err != nil && !kube.Unreadable(err) {
-		return nil, fmt.Errorf("the API server %s: list the agents' Pods: %w", c.Host, err)
+		return nil, fmt.Errorf("the API server %s: list the agents' Pods: %w", api.Host, err)
 	}
 	failed := map[string]bool{}
 	for _, p := range agents {
-		failed[p.Spec.NodeName] = !isReady(&p) && p.DeletionTimestamp == nil
+		failed[p.Spec.NodeName] = !podstatus.IsReady(&p) && p.DeletionTimestamp == nil
 	}
 	return slices.DeleteFunc(nodes, func(n corev1.Node) bool { return failed[n.Name] }), nil
 }

@@ -46,7 +46,7 @@ func TestRoutePolicyResource(t *testing.T) {
 	quiet := func(progress.Step) {}
 	access, err := kube.Entries(slices.Concat([]runtime.Object{crds.OfKind(kinds.Named(routepolicy.Kind)).Unstructured}, controllerAccess(o)))
 	must(err)
-	must(c.api.apply(ctx, access, false, false, quiet))
+	must(c.api.Apply(ctx, access, false, false, quiet))
 	create := func(text string, options metav1.CreateOptions) error {
 		e := kube.Entry{Unstructured: &unstructured.Unstructured{}}
 		must(yaml.Unmarshal([]byte(text), &e.Object))
@@ -124,6 +124,6 @@ func TestRoutePolicyResource(t *testing.T) {
 		}
 	}
 	gone()
-	must(c.api.delete(ctx, crd, quiet))
+	must(c.api.Delete(ctx, crd, quiet))
 	gone()
 }

@@ -10,6 +10,7 @@ import (
 
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/naming"
+	"causeway/k8s/install/internal/rollout"
 	"causeway/k8s/install/options"
 	"causeway/k8s/install/progress"
 )
@@ -35,7 +36,7 @@ func (c *Cluster) checkRelease(ctx context.Context, p Preparation, report func(p
 	if err := c.CheckVersion(ctx, p.Namespace); err != nil {
 		return nil, err
 	}
-	has, d, err := c.api.released(ctx, p.Namespace)
+	has, d, err := c.released(ctx, p.Namespace)
 	if err != nil {
 		return nil, err
 	}
@@ -84,7 +85,7 @@ func (c *Cluster) deleteFinishedJobs(ctx context.Context, namespace string, repo
 		return fmt.Errorf("the API server %s: list Jobs: %w", c.api.Host, err)
 	}
 	for _, job := range jobs.Items {
-		if _, done, failed := jobProgress(&job); !done && failed == nil {
+		if _, done, failed := rollout.JobProgress(&job); !done && failed == nil {
 			continue
 		}
 		err := c.api.Resource(kind).Delete(ctx, job.GetName(),

@@ -128,7 +128,7 @@ func (r *releaseTest) detected() string {
 func (r *releaseTest) startMembers(ready bool, members ...int) {
 	r.Helper()
 	// The chart leaves the replicas to Causeway's controller, which does not run here.
-	r.must(nil, patchObject(r.Context(), r.admin.api,
+	r.must(nil, kube.Patch(r.Context(), r.admin.api,
 		&appsv1.StatefulSet{Namespace: DefaultNamespace, Name: StoreName},
 		map[string]any{"spec": map[string]any{"replicas": 3}}))
 	pods := r.admin.CoreV1().Pods(DefaultNamespace)
@@ -155,20 +155,20 @@ func (r *releaseTest) startMembers(ready bool, members ...int) {
 // recordVoters plays the controller, which records the members that have joined.
 func (r *releaseTest) recordVoters() {
 	r.Helper()
-	store, err := r.admin.api.keeper(DefaultNamespace).Survey(r.Context())
+	store, err := keeper(r.admin.api, DefaultNamespace).Survey(r.Context())
 	r.must(nil, err)
 	state := store.Record.State
 	for i := range state.Slots {
 		state.Slots[i].Role = plan.Voter
 	}
-	r.must(nil, patchObject(r.Context(), r.admin.api,
+	r.must(nil, kube.Patch(r.Context(), r.admin.api,
 		&corev1.ConfigMap{Namespace: DefaultNamespace, Name: etcdkeeper.StateName},
 		map[string]any{"data": map[string]string{"state.json": jsontree.Text(state)}}))
 }
 
 // addCalico makes the cluster look like one with Calico's VXLAN, without pod CIDRs.
 func (r *releaseTest) addCalico() {
-	r.must(nil, patchObject(r.Context(), r.admin.api, &corev1.Node{Name: "node1"},
+	r.must(nil, kube.Patch(r.Context(), r.admin.api, &corev1.Node{Name: "node1"},
 		map[string]any{"metadata": map[string]any{
 			"annotations": map[string]string{"projectcalico.org/IPv4VXLANTunnelAddr": "10.2.0.1"},
 		}}))

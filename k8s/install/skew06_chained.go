@@ -12,6 +12,7 @@ import (
 	"causeway/internal/kinds"
 	"causeway/internal/ports"
 	"causeway/k8s/install/internal/detect"
+	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/options"
 	"causeway/k8s/internal/crdwatch"
 	"causeway/k8s/rollback"
@@ -43,7 +44,7 @@ func (c *Cluster) chainedClosures(ctx context.Context, o options.Options, peers 
 		return lines, err // Cilium enforces these policies, as before.
 	}
 
-	policies, err := c.api.listPolicies(ctx)
+	policies, err := c.listPolicies(ctx)
 	policies = policy.Enforced(policies)
 	for _, p := range policies {
 		if p.Ref.Kind != policy.KindClusterNetworkPolicy || p.ReadByPlugins() {
@@ -96,7 +97,7 @@ func (c *Cluster) pluginPolicyClosures(ctx context.Context, o options.Options) (
 		}
 
 		kind := kinds.Kind{Group: t.Group, Resource: t.Resource, Versions: t.Versions}
-		err := c.api.scan(ctx, kind, func(fields rollback.Object) {
+		err := kube.Scan(ctx, c.api, kind, func(fields rollback.Object) {
 			object := unstructured.Unstructured{Object: fields}
 			d := t.Read(o.ClusterName, object.GetNamespace(), object.GetName(), fields["spec"])
 			if t.Translated() {

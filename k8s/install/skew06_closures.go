@@ -61,16 +61,16 @@ func (c *Cluster) CheckProbes(ctx context.Context, o options.Options) error {
 // that keeps it open. The lines are valid even with an error, which names what was not examined.
 func (c *Cluster) Closures(ctx context.Context, o options.Options, mesh MeshState) ([]string, error) {
 	policies, policiesErr := c.policyClosures(ctx)
-	gateways, gatewaysErr := c.api.gatewayPolicyClosures(ctx, o)
+	gateways, gatewaysErr := c.gatewayPolicyClosures(ctx, o)
 	ports, portsErr := c.portClosures(ctx, o)
-	svids, svidsErr := c.api.workloadAPIClosures(ctx, o)
+	svids, svidsErr := c.workloadAPIClosures(ctx, o)
 	plugins, pluginsErr := c.pluginPolicyClosures(ctx, o)
 	chained, chainedErr := c.chainedClosures(ctx, o, mesh.Peers)
-	imports, importsErr := c.api.importClosures(ctx)
-	controls, controlsErr := c.api.controlClosures(ctx, o)
-	audiences, audiencesErr := c.api.audienceClosures(ctx)
-	annotated, annotatedErr := c.api.annotationClosures(ctx)
-	ingresses, ingressesErr := c.api.ingressClosures(ctx, o)
+	imports, importsErr := c.importClosures(ctx)
+	controls, controlsErr := c.controlClosures(ctx, o)
+	audiences, audiencesErr := c.audienceClosures(ctx)
+	annotated, annotatedErr := c.annotationClosures(ctx)
+	ingresses, ingressesErr := c.ingressClosures(ctx, o)
 
 	all := slices.Concat(policies, gateways, ports, plugins, chained, imports, controls, audiences, annotated, ingresses, svids,
 		clientIPClosures(o, mesh.Peers), nodeServerClosures(mesh.Peers), tokenClosures(mesh.Tokens), clusterIPClosures(mesh))
@@ -78,8 +78,8 @@ func (c *Cluster) Closures(ctx context.Context, o options.Options, mesh MeshStat
 		annotatedErr, ingressesErr, svidsErr)
 }
 
-func (c *apiClient) importClosures(ctx context.Context) (lines []string, err error) {
-	err = c.scan(ctx, kinds.Named(peerings.Kind), func(object rollback.Object) {
+func (c *Cluster) importClosures(ctx context.Context) (lines []string, err error) {
+	err = kube.Scan(ctx, c.api, kinds.Named(peerings.Kind), func(object rollback.Object) {
 		var p struct {
 			Metadata struct{ Name string }
 			Spec     peerings.Spec

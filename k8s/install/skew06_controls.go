@@ -15,6 +15,7 @@ import (
 
 	"causeway/internal/helmvalues"
 	"causeway/internal/kinds"
+	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/options"
 	"causeway/k8s/rollback"
 	"causeway/k8s/servicerow"
@@ -32,19 +33,19 @@ var ignoredControls = rollback.Loss{
 }
 
 // controlsIgnoredBy06 returns the ports that only this version restricts.
-func (c *apiClient) controlsIgnoredBy06(ctx context.Context, o options.Options) ([]gateway.Restriction, error) {
+func (c *Cluster) controlsIgnoredBy06(ctx context.Context, o options.Options) ([]gateway.Restriction, error) {
 	if o.Gateway.Enabled {
 		return nil, nil
 	}
-	return c.restrictions(ctx, o, serviceControls)
+	return restrictions(ctx, c.api, o, serviceControls)
 }
 
-func (c *apiClient) controlClosures(ctx context.Context, o options.Options) (lines []string, err error) {
+func (c *Cluster) controlClosures(ctx context.Context, o options.Options) (lines []string, err error) {
 	kinds := serviceControls
 	if o.Gateway.Enabled {
 		kinds = slices.Concat(kinds, meshRoutes)
 	}
-	all, err := c.restrictions(ctx, o, kinds)
+	all, err := restrictions(ctx, c.api, o, kinds)
 	if len(all) > 0 && !o.Gateway.Enabled {
 		lines = append(lines, fmt.Sprintf("these access controls will take effect without the gateway: %s; "+
 			"delete those that you do not want", describeRestrictions(all)))
@@ -60,8 +61,8 @@ func (c *apiClient) controlClosures(ctx context.Context, o options.Options) (lin
 }
 
 // audienceClosures names the RoutePolicies that have relied on 0.6.0's default, which was any audience.
-func (c *apiClient) audienceClosures(ctx context.Context) (lines []string, err error) {
-	err = c.scan(ctx, kinds.Named(routepolicy.Kind), func(object rollback.Object) {
+func (c *Cluster) audienceClosures(ctx context.Context) (lines []string, err error) {
+	err = kube.Scan(ctx, c.api, kinds.Named(routepolicy.Kind), func(object rollback.Object) {
 		text, _ := json.Marshal(object["spec"]) // It was decoded from JSON.
 		spec, _, _ := routepolicy.Parse(text)
 		lacksAudiences := func(p routepolicy.JWTProvider) bool { return p.Audiences == nil }
@@ -77,8 +78,8 @@ func (c *apiClient) audienceClosures(ctx context.Context) (lines []string, err e
 }
 
 // annotationClosures names the Services with an annotation that 0.6.0 has ignored.
-func (c *apiClient) annotationClosures(ctx context.Context) (lines []string, err error) {
-	err = c.scan(ctx, kinds.Named("Service"), func(object rollback.Object) {
+func (c *Cluster) annotationClosures(ctx context.Context) (lines []string, err error) {
+	err = kube.Scan(ctx, c.api, kinds.Named("Service"), func(object rollback.Object) {
 		service := unstructured.Unstructured{Object: object}
 		name := service.GetNamespace() + "/" + service.GetName()
 		given := service.GetAnnotations()
@@ -106,20 +107,20 @@ func (c *apiClient) annotationClosures(ctx context.Context) (lines []string, err
 }
 
 // ingressClosures names the Ingresses that will serve fewer requests.
-func (c *apiClient) ingressClosures(ctx context.Context, o options.Options) (lines []string, err error) {
+func (c *Cluster) ingressClosures(ctx context.Context, o options.Options) (lines []string, err error) {
 	if !o.Gateway.Enabled {
 		return nil, nil
 	}
 
 	services := map[lb.Name]map[string]string{}
-	servicesErr := c.scan(ctx, kinds.Named("Service"), func(object rollback.Object) {
+	servicesErr := kube.Scan(ctx, c.api, kinds.Named("Service"), func(object rollback.Object) {
 		s := unstructured.Unstructured{Object: object}
 		services[lb.Name{Namespace: s.GetNamespace(), Name: s.GetName()}] = s.GetAnnotations()
 	})
 
 	checker := rollback.Checker{
 		Chained: o.Mode == options.ModeChained,
-		List:    func(k kinds.Kind, each func(rollback.Object)) error { return c.scan(ctx, k, each) },
+		List:    func(k kinds.Kind, each func(rollback.Object)) error { return kube.Scan(ctx, c.api, k, each) },
 	}
 	err = checker.EachServed(kinds.Named(routing.KindIngress), func(object rollback.Object) {
 		var i networkingv1.Ingress
@@ -157,7 +158,7 @@ func unreadClosure(i *networkingv1.Ingress, services map[lb.Name]map[string]stri
 	return nil
 }
 
-func (c *apiClient) addControlLosses(ctx context.Context, o options.Options, lost *rollback.Losses) error {
+func (c *Cluster) addControlLosses(ctx context.Context, o options.Options, lost *rollback.Losses) error {
 	all, err := c.controlsIgnoredBy06(ctx, o)
 	for _, r := range all {
 		lost.Add(ignoredControls, describeRestrictions([]gateway.Restriction{r}))

@@ -37,7 +37,7 @@ var closureTexts = map[policy.Closed]string{
 
 // policyClosures describes the rules that close traffic which 0.6.0 left open.
 func (c *Cluster) policyClosures(ctx context.Context) (lines []string, err error) {
-	policies, err := c.api.listPolicies(ctx)
+	policies, err := c.listPolicies(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -49,7 +49,7 @@ func (c *Cluster) policyClosures(ctx context.Context) (lines []string, err error
 }
 
 // gatewayPolicyClosures names the policies that will restrict gateways.
-func (c *apiClient) gatewayPolicyClosures(ctx context.Context, o options.Options) (lines []string, err error) {
+func (c *Cluster) gatewayPolicyClosures(ctx context.Context, o options.Options) (lines []string, err error) {
 	if !o.Gateway.Enabled || !detect.PolicyModeOf(&o, nil).Enforces() {
 		return nil, nil
 	}
@@ -72,7 +72,7 @@ func (c *apiClient) gatewayPolicyClosures(ctx context.Context, o options.Options
 // deniedProbes describes the rules that would fail the kubelet's probes or HTTP hooks after
 // an upgrade from 0.6.0, which always admits a pod's own node.
 func (c *Cluster) deniedProbes(ctx context.Context, o options.Options) (lines []string, err error) {
-	policies, err := c.api.listPolicies(ctx)
+	policies, err := c.listPolicies(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -87,18 +87,18 @@ func (c *Cluster) deniedProbes(ctx context.Context, o options.Options) (lines []
 		}
 	}
 
-	namespaces, pods, err := c.api.listPodsAndNamespaces(ctx)
+	namespaces, pods, err := c.listPodsAndNamespaces(ctx)
 	if err != nil {
 		return nil, err
 	}
-	if policies, err = c.api.withAPIServers(ctx, policies); err != nil {
+	if policies, err = c.withAPIServers(ctx, policies); err != nil {
 		return nil, err
 	}
 	return probeDenials(o.ClusterName, policy.Enforced(policies), namespaces, pods), nil
 }
 
 // listPolicies returns the cluster's policies as agents parse them, invalid ones included.
-func (c *apiClient) listPolicies(ctx context.Context) (all []*policy.Policy, err error) {
+func (c *Cluster) listPolicies(ctx context.Context) (all []*policy.Policy, err error) {
 	add := func(o rollback.Object) {
 		text, _ := json.Marshal(o) // It was decoded from JSON.
 		if d, err := policymanifest.Read("", text); err == nil && d.IsPolicy() {
@@ -107,7 +107,7 @@ func (c *apiClient) listPolicies(ctx context.Context) (all []*policy.Policy, err
 		}
 	}
 	for _, k := range kinds.For(kinds.Policy) {
-		if err := c.scan(ctx, k, add); err != nil {
+		if err := kube.Scan(ctx, c.api, k, add); err != nil {
 			return nil, err
 		}
 	}
@@ -115,11 +115,11 @@ func (c *apiClient) listPolicies(ctx context.Context) (all []*policy.Policy, err
 }
 
 // withAPIServers resolves the policies, with no other objects than the API servers' addresses.
-func (c *apiClient) withAPIServers(ctx context.Context, policies []*policy.Policy) (all []*policy.Policy, err error) {
+func (c *Cluster) withAPIServers(ctx context.Context, policies []*policy.Policy) (all []*policy.Policy, err error) {
 	ofAPIServers := metav1.ListOptions{LabelSelector: discoveryv1.LabelServiceName + "=kubernetes"}
-	found, err := kube.List[discoveryv1.EndpointSlice](ctx, c, metav1.NamespaceDefault, ofAPIServers)
+	found, err := kube.List[discoveryv1.EndpointSlice](ctx, c.api, metav1.NamespaceDefault, ofAPIServers)
 	if err != nil {
-		return nil, fmt.Errorf("the API server %s: list the endpoints of the Service default/kubernetes: %w", c.Host, err)
+		return nil, fmt.Errorf("the API server %s: list the endpoints of the Service default/kubernetes: %w", c.api.Host, err)
 	}
 
 	var servers policy.Document

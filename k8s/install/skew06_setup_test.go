@@ -40,7 +40,7 @@ func TestSetupNamesWhatAnUpgradeCloses(t *testing.T) {
 	r.must(kube.Create(t.Context(), r.admin.api, &probed))
 
 	// Without this key, the options are as 0.6.0 stores them.
-	r.must(nil, patchObject(t.Context(), r.admin.api,
+	r.must(nil, kube.Patch(t.Context(), r.admin.api,
 		&corev1.ConfigMap{Namespace: DefaultNamespace, Name: OptionsName},
 		map[string]any{"data": map[string]any{"peer-ips-0.6.0": nil}}))
 	r.rejects(o, autoRouting, "of the pod default/cart")

@@ -34,7 +34,7 @@ func (pf preflight) checkStandby(ctx context.Context, o options.Options, a *dete
 	case !o.Standby:
 		return fmt.Errorf("%s has ClusterMesh enabled (%s), and %s", a, evidence, cilium.MeshAdvice())
 	}
-	state, err := pf.api.meshHandover(ctx, o.Namespace)
+	state, err := meshHandover(ctx, pf.api, o.Namespace)
 	if (err != nil && !kube.Unreadable(err)) || (err == nil && state.Finished) {
 		return err
 	}
@@ -45,19 +45,19 @@ func (pf preflight) checkStandby(ctx context.Context, o options.Options, a *dete
 // MeshHandover is the stored state of "clustermesh migrate mesh".
 type MeshHandover struct {
 	cilium.Handover
-	api    *apiClient
+	api    *kube.Client
 	object *corev1.ConfigMap
 }
 
 // ReadMeshHandover returns the state of the installation in a namespace.
 func ReadMeshHandover(ctx context.Context, c *Cluster, namespace string) (*MeshHandover, error) {
-	return c.api.meshHandover(ctx, namespace)
+	return meshHandover(ctx, c.api, namespace)
 }
 
-func (c *apiClient) meshHandover(ctx context.Context, namespace string) (h *MeshHandover, err error) {
-	h = &MeshHandover{api: c}
-	if h.object, err = kube.Get[corev1.ConfigMap](ctx, c, namespace, cilium.HandoverName); err != nil {
-		return nil, fmt.Errorf("the API server %s: namespace %s: %w", c.Host, namespace, err)
+func meshHandover(ctx context.Context, api *kube.Client, namespace string) (h *MeshHandover, err error) {
+	h = &MeshHandover{api: api}
+	if h.object, err = kube.Get[corev1.ConfigMap](ctx, api, namespace, cilium.HandoverName); err != nil {
+		return nil, fmt.Errorf("the API server %s: namespace %s: %w", api.Host, namespace, err)
 	}
 	h.Handover, err = cilium.ParseHandover(h.object.Data[cilium.HandoverKey])
 	return h, err

@@ -16,6 +16,8 @@ import (
 	"causeway/k8s/etcdkeeper/plan"
 	"causeway/k8s/install/internal/chart"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/internal/podstatus"
+	"causeway/k8s/install/internal/rollout"
 	"causeway/k8s/install/options"
 	"causeway/k8s/install/progress"
 )
@@ -30,7 +32,7 @@ func (pf preflight) checkStoreChange(ctx context.Context, has, o options.Options
 	if err := pf.checkNewMembers(ctx, has, o); err != nil {
 		return err
 	}
-	store, err := pf.api.keeper(o.Namespace).Survey(ctx)
+	store, err := keeper(pf.api, o.Namespace).Survey(ctx)
 	if err != nil {
 		return err
 	}
@@ -72,7 +74,7 @@ func checkQuorum(has, o options.Options, voters map[string]*corev1.Pod) error {
 	var unavailable []string
 	restarts := false // whether a ready member restarts; none does in the rollback of a failed upgrade
 	for name, pod := range voters {
-		if pod == nil || !isReady(pod) {
+		if pod == nil || !podstatus.IsReady(pod) {
 			unavailable = append(unavailable, name)
 		} else if pod.Spec.Containers[0].Image != o.Image {
 			restarts = true
@@ -102,19 +104,13 @@ func checkQuorum(has, o options.Options, voters map[string]*corev1.Pod) error {
 	return nil
 }
 
-func isReady(p *corev1.Pod) bool {
-	return p.DeletionTimestamp == nil && slices.ContainsFunc(p.Status.Conditions, func(c corev1.PodCondition) bool {
-		return c.Type == corev1.PodReady && c.Status == corev1.ConditionTrue
-	})
-}
-
 // awaitMembers waits until the controller has added, moved and removed members as the
 // options say. The controller must be ready.
-func (c *apiClient) awaitMembers(ctx context.Context, o options.Options, report func(progress.Step)) error {
+func awaitMembers(ctx context.Context, api *kube.Client, o options.Options, report func(progress.Step)) error {
 	const object = "etcd members"
 	last := ""
 	for {
-		stored, err := c.keeper(o.Namespace).Record(ctx)
+		stored, err := keeper(api, o.Namespace).Record(ctx)
 		if err != nil && ctx.Err() == nil && !kube.Transient(err) {
 			return err
 		}
@@ -131,7 +127,7 @@ func (c *apiClient) awaitMembers(ctx context.Context, o options.Options, report 
 				report(progress.Step{Object: object, Did: progress.Waiting, Text: text})
 			}
 		}
-		if !wait.Sleep(ctx, pollInterval) {
+		if !wait.Sleep(ctx, rollout.PollInterval) {
 			if errors.Is(ctx.Err(), context.Canceled) {
 				return ctx.Err()
 			}

@@ -6,6 +6,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/options"
 )
 
@@ -24,14 +25,14 @@ func choosesMembers(o *options.Options, has *options.Options) bool {
 
 // followGrowth updates stored options whose number of members is left to the controller. Once
 // that has added members, the options describe those, so that no later change removes them.
-func (c *apiClient) followGrowth(ctx context.Context, stored *corev1.ConfigMap, o *options.Options) {
+func followGrowth(ctx context.Context, api *kube.Client, stored *corev1.ConfigMap, o *options.Options) {
 	o.GrowsStore = stored.Data[options.GrowsKey] != ""
 	if !o.GrowsStore {
 		return
 	}
 
 	// Without the record, the number stays the controller's. A damaged one must not prevent repairs.
-	record, _ := c.keeper(stored.Namespace).Record(ctx)
+	record, _ := keeper(api, stored.Namespace).Record(ctx)
 	if record == nil || record.State.Members <= o.Etcd.Members {
 		return
 	}

@@ -46,7 +46,7 @@ func (c *Cluster) PlaceStore(ctx context.Context, o *options.Options) error {
 	if o.Mode != options.ModeCNI || o.Etcd.StorageClass != "" || len(o.Etcd.Nodes) > 0 {
 		return nil
 	}
-	if store, err := c.api.keeper(o.Namespace).Survey(ctx); err != nil || store.Used() {
+	if store, err := keeper(c.api, o.Namespace).Survey(ctx); err != nil || store.Used() {
 		return err
 	}
 	nodes, err := kube.List[corev1.Node](ctx, c.api, "", metav1.ListOptions{})
@@ -76,7 +76,7 @@ func (c *Cluster) fitStore(ctx context.Context, has, o *options.Options) (detect
 			return nil, nil
 		}
 	}
-	store, err := c.api.keeper(cmp.Or(o.Namespace, DefaultNamespace)).Survey(ctx)
+	store, err := keeper(c.api, cmp.Or(o.Namespace, DefaultNamespace)).Survey(ctx)
 	if err != nil {
 		return nil, err
 	}

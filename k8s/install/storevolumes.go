@@ -28,8 +28,8 @@ import (
 // Helm applies next.
 
 // checkStoreData rejects options that do not fit the data that exists.
-func (c *apiClient) checkStoreData(ctx context.Context, o options.Options) error {
-	store, err := c.keeper(o.Namespace).Survey(ctx)
+func checkStoreData(ctx context.Context, api *kube.Client, o options.Options) error {
+	store, err := keeper(api, o.Namespace).Survey(ctx)
 	if err != nil || !store.Used() {
 		return err
 	}
@@ -45,9 +45,9 @@ func (c *apiClient) checkStoreData(ctx context.Context, o options.Options) error
 	if len(small) == 0 {
 		return nil
 	}
-	classes, err := c.Resource(kube.OfKind("storage.k8s.io/v1", "StorageClass")).List(ctx, metav1.ListOptions{})
+	classes, err := api.Resource(kube.OfKind("storage.k8s.io/v1", "StorageClass")).List(ctx, metav1.ListOptions{})
 	if err != nil {
-		return fmt.Errorf("the API server %s: list StorageClasses: %w", c.Host, err)
+		return fmt.Errorf("the API server %s: list StorageClasses: %w", api.Host, err)
 	}
 	for _, claim := range small {
 		name := ""
@@ -82,13 +82,13 @@ func smallClaims(store *etcdkeeper.Objects, size string) (small []*corev1.Persis
 }
 
 // prepareStore finds or places etcd's data, and grows its volumes.
-func (c *apiClient) prepareStore(ctx context.Context, o options.Options, report func(progress.Step)) error {
-	keeper := c.keeper(o.Namespace)
+func prepareStore(ctx context.Context, api *kube.Client, o options.Options, report func(progress.Step)) error {
+	client := keeper(api, o.Namespace)
 	set, err := chart.StoreStatefulSet(o)
 	if err != nil {
 		return err
 	}
-	before, err := keeper.Survey(ctx)
+	before, err := client.Survey(ctx)
 	if err != nil {
 		return err
 	}
@@ -96,13 +96,13 @@ func (c *apiClient) prepareStore(ctx context.Context, o options.Options, report 
 		Spec: chart.StoreSpec(&o), Pod: &set.Spec.Template.Spec, Size: resource.MustParse(o.Etcd.StorageSize),
 	}
 	if !setup.Spec.OnNodes && o.Release != "" {
-		err := preflight{api: c}.checkStorage(ctx, o)
+		err := preflight{api: api}.checkStorage(ctx, o)
 		setup.Spec.OnNodes = errors.Is(err, errNoDefaultClass)
 		if kube.FromServer(err) {
 			return err
 		}
 	}
-	state, err := keeper.Establish(ctx, setup)
+	state, err := client.Establish(ctx, setup)
 	if err != nil {
 		return fmt.Errorf("prepare etcd's volumes: %w", err)
 	}
@@ -119,14 +119,14 @@ func (c *apiClient) prepareStore(ctx context.Context, o options.Options, report 
 			step.Text = "etcd's data was found"
 		}
 		if state.OnNodes {
-			step.Text += " on the disks of " + summarizeNodes(nodes)
+			step.Text += " on the disks of " + progress.Nodes(nodes)
 		} else {
 			step.Text += " in volumes"
 		}
 		report(step)
 	}
 	for _, claim := range smallClaims(before, o.Etcd.StorageSize) {
-		if err := patchObject(ctx, c, claim, map[string]any{"spec": map[string]any{"resources": map[string]any{
+		if err := kube.Patch(ctx, api, claim, map[string]any{"spec": map[string]any{"resources": map[string]any{
 			"requests": map[string]string{"storage": o.Etcd.StorageSize},
 		}}}); err != nil {
 			return err
@@ -141,7 +141,7 @@ func (c *apiClient) prepareStore(ctx context.Context, o options.Options, report 
 	if err != nil {
 		return err
 	}
-	return c.replaceClaimTemplates(ctx, wanted[0], report)
+	return replaceClaimTemplates(ctx, api, wanted[0], report)
 }
 
 func sameClaim(a, b corev1.PersistentVolumeClaim) bool {
@@ -153,11 +153,11 @@ func specOf(e *unstructured.Unstructured) map[string]any { return e.Object["spec
 
 // replaceClaimTemplates recreates the StatefulSet with the claim templates of wanted,
 // which are immutable. The pods keep running, and the new StatefulSet adopts them.
-func (c *apiClient) replaceClaimTemplates(ctx context.Context, wanted kube.Entry, report func(progress.Step)) error {
-	client := c.Resource(wanted)
+func replaceClaimTemplates(ctx context.Context, api *kube.Client, wanted kube.Entry, report func(progress.Step)) error {
+	client := api.Resource(wanted)
 	live, err := client.Get(ctx, StoreName, metav1.GetOptions{})
 	if err != nil {
-		return c.Explain(wanted, err)
+		return api.Explain(wanted, err)
 	}
 	next := kube.OfKind(live.GetAPIVersion(), live.GetKind())
 	next.SetName(StoreName)
@@ -169,9 +169,9 @@ func (c *apiClient) replaceClaimTemplates(ctx context.Context, wanted kube.Entry
 		PropagationPolicy: new(metav1.DeletePropagationOrphan),
 		Preconditions:     &metav1.Preconditions{UID: new(live.GetUID())},
 	}); err != nil {
-		return c.Explain(wanted, err)
+		return api.Explain(wanted, err)
 	}
-	if err := c.Watch(ctx, wanted, func(now *unstructured.Unstructured) (bool, error) {
+	if err := api.Watch(ctx, wanted, func(now *unstructured.Unstructured) (bool, error) {
 		return now == nil || now.GetUID() != live.GetUID(), nil
 	}); err != nil {
 		return err
@@ -179,13 +179,13 @@ func (c *apiClient) replaceClaimTemplates(ctx context.Context, wanted kube.Entry
 	// Unlike a POST, RBAC can restrict an apply to one name.
 	created, err := client.Apply(ctx, StoreName, next.Unstructured, kube.ApplyOptions(false, false))
 	if err != nil {
-		return c.Explain(wanted, err)
+		return api.Explain(wanted, err)
 	}
 	// Give the fields back to their owners, or Helm's next apply would conflict.
 	patch := jsontree.Text(map[string]any{"metadata": map[string]any{"managedFields": live.GetManagedFields()}})
 	_, err = client.Patch(ctx, created.GetName(), types.MergePatchType, []byte(patch), metav1.PatchOptions{})
 	if err != nil {
-		return c.Explain(wanted, err)
+		return api.Explain(wanted, err)
 	}
 	report(progress.Step{Object: wanted.String(), Did: progress.Configured, Text: "recreated with a new claim template"})
 	return nil
@@ -193,15 +193,15 @@ func (c *apiClient) replaceClaimTemplates(ctx context.Context, wanted kube.Entry
 
 // changeStore returns all with a changed copy of etcd's StatefulSet, if that exists in
 // the cluster.
-func (c *apiClient) changeStore(
-	ctx context.Context, all []kube.Entry, change func(spec, live map[string]any),
+func changeStore(
+	ctx context.Context, api *kube.Client, all []kube.Entry, change func(spec, live map[string]any),
 ) ([]kube.Entry, error) {
 	i := slices.IndexFunc(all, func(e kube.Entry) bool { return e.GetKind() == "StatefulSet" })
-	live, err := c.Resource(all[i]).Get(ctx, StoreName, metav1.GetOptions{})
+	live, err := api.Resource(all[i]).Get(ctx, StoreName, metav1.GetOptions{})
 	if apierrors.IsNotFound(err) {
 		return all, nil
 	} else if err != nil {
-		return nil, c.Explain(all[i], err)
+		return nil, api.Explain(all[i], err)
 	}
 	all = slices.Clone(all)
 	all[i] = kube.Entry{Unstructured: all[i].DeepCopy()}
@@ -210,13 +210,13 @@ func (c *apiClient) changeStore(
 }
 
 // withLiveStore is for a dry run, which comes before prepareStore.
-func (c *apiClient) withLiveStore(ctx context.Context, all []kube.Entry) ([]kube.Entry, error) {
-	return c.changeStore(ctx, all, func(spec, live map[string]any) {
+func withLiveStore(ctx context.Context, api *kube.Client, all []kube.Entry) ([]kube.Entry, error) {
+	return changeStore(ctx, api, all, func(spec, live map[string]any) {
 		spec["replicas"], spec["volumeClaimTemplates"] = live["replicas"], live["volumeClaimTemplates"]
 	})
 }
 
 // withoutReplicas leaves the number of a running etcd's pods to the controller.
-func (c *apiClient) withoutReplicas(ctx context.Context, all []kube.Entry) ([]kube.Entry, error) {
-	return c.changeStore(ctx, all, func(spec, _ map[string]any) { delete(spec, "replicas") })
+func withoutReplicas(ctx context.Context, api *kube.Client, all []kube.Entry) ([]kube.Entry, error) {
+	return changeStore(ctx, api, all, func(spec, _ map[string]any) { delete(spec, "replicas") })
 }

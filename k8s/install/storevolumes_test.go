@@ -34,7 +34,7 @@ func TestOptionsMustFitTheData(t *testing.T) {
 		if err := c.admit(t.Context(), &has, o); !strings.Contains(fmt.Sprint(err), tc.want) {
 			t.Errorf("got %v, want %s", err, tc.want)
 		}
-		if err := c.api.checkAuthority(t.Context(), o.Namespace); !strings.Contains(fmt.Sprint(err), "data is retained") {
+		if err := c.checkAuthority(t.Context(), o.Namespace); !strings.Contains(fmt.Sprint(err), "data is retained") {
 			t.Errorf("a new CA beside the data: %v", err)
 		}
 	}

@@ -17,6 +17,7 @@ import (
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/naming"
 	"causeway/k8s/install/internal/podstatus"
+	"causeway/k8s/install/internal/rollout"
 	"causeway/k8s/install/options"
 	"causeway/k8s/install/progress"
 )
@@ -56,8 +57,8 @@ func RunTestPod(ctx context.Context, c *Cluster, o options.Options, report func(
 
 // podTest is one run of [RunTestPod].
 type podTest struct {
-	api      *apiClient
-	rollouts rolloutWaiter
+	api      *kube.Client
+	rollouts rollout.Waiter
 	report   func(progress.Step)
 }
 
@@ -91,7 +92,7 @@ func (t podTest) run(ctx context.Context, o options.Options) error {
 // pods. Otherwise it also returns the taint that keeps them away.
 func (t podTest) chooseAgent(ctx context.Context, namespace string) (agent *corev1.Pod, taint string, err error) {
 	agents, err := kube.List[corev1.Pod](ctx, t.api, namespace, metav1.ListOptions{
-		LabelSelector: selectorText(naming.AgentComponent),
+		LabelSelector: naming.SelectorText(naming.AgentComponent),
 	})
 	if err != nil {
 		return nil, "", fmt.Errorf("list the agents' pods: %w", err)
@@ -102,8 +103,8 @@ func (t podTest) chooseAgent(ctx context.Context, namespace string) (agent *core
 	}
 
 	for _, node := range nodes {
-		i := slices.IndexFunc(agents, func(p corev1.Pod) bool { return p.Spec.NodeName == node.Name && isReady(&p) })
-		if i < 0 || isDown(&node) {
+		i := slices.IndexFunc(agents, func(p corev1.Pod) bool { return p.Spec.NodeName == node.Name && podstatus.IsReady(&p) })
+		if i < 0 || podstatus.IsNodeDown(&node) {
 			continue
 		}
 		agent = &agents[i]
@@ -145,7 +146,7 @@ func (t podTest) await(ctx context.Context, pod *corev1.Pod) error {
 		}
 
 		// Waiting does not fix a wrong directory.
-		if podstatus.SearchedBinDir(cause) == "" && wait.Sleep(ctx, pollInterval) {
+		if podstatus.SearchedBinDir(cause) == "" && wait.Sleep(ctx, rollout.PollInterval) {
 			continue
 		}
 
@@ -170,11 +171,13 @@ func (t podTest) poll(ctx context.Context, pod *corev1.Pod) (started bool, why s
 			pod.Spec.NodeName, cmp.Or(pod.Status.Message, podstatus.Reason(pod, "")))
 	}
 
-	events, err := t.rollouts.warningsOf(ctx, pod.Namespace)
+	events, err := t.rollouts.WarningsOf(ctx, pod.Namespace)
 	return false, podstatus.Reason(pod, events["Pod/"+pod.Name]), err
 }
 
-func hasStarted(s corev1.ContainerStatus) bool { return s.State.Running != nil || succeeded(s) }
+func hasStarted(s corev1.ContainerStatus) bool {
+	return s.State.Running != nil || podstatus.Succeeded(s)
+}
 
 func (t podTest) delete(ctx context.Context, pod *corev1.Pod) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), testPodCleanup)

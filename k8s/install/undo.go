@@ -19,7 +19,7 @@ import (
 // configured one may not exist.
 func (c *Cluster) needsNodeRestore(ctx context.Context, o *options.Options) (bool, error) {
 	pods, err := kube.List[corev1.Pod](ctx, c.api, o.Namespace, metav1.ListOptions{
-		LabelSelector: selectorText(naming.AgentComponent),
+		LabelSelector: naming.SelectorText(naming.AgentComponent),
 	})
 	if err != nil {
 		return false, fmt.Errorf("the agents' pods at %s: %w", c.api.Host, err)
@@ -43,9 +43,9 @@ func (pf preflight) checkNoUninstall(ctx context.Context, namespace string) erro
 	if err != nil && !kube.Unreadable(err) {
 		return fmt.Errorf("the API server %s: list DaemonSets: %w", pf.api.Host, err)
 	}
-	if slices.ContainsFunc(all, func(d appsv1.DaemonSet) bool { return d.Name == undoName }) {
+	if slices.ContainsFunc(all, func(d appsv1.DaemonSet) bool { return d.Name == naming.Undo }) {
 		return fmt.Errorf("an uninstall has not finished (DaemonSet %s/%s): run clustermesh uninstall again first",
-			namespace, undoName)
+			namespace, naming.Undo)
 	}
 	return nil
 }

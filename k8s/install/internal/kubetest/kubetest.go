@@ -13,6 +13,8 @@ import (
 
 	"k8s.io/client-go/rest"
 	"sigs.k8s.io/yaml"
+
+	"causeway/k8s/install/internal/kube"
 )
 
 // Node returns a Linux node as an item of a YAML list.
@@ -101,4 +103,14 @@ func Serve(t *testing.T, objects map[string]string) *rest.Config {
 	}))
 	t.Cleanup(server.Close)
 	return &rest.Config{Host: server.URL}
+}
+
+// Client returns a client of [Serve].
+func Client(t *testing.T, objects map[string]string) *kube.Client {
+	t.Helper()
+	api, err := kube.Open(Serve(t, objects))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return api
 }

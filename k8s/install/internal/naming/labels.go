@@ -1,6 +1,8 @@
 package naming
 
-import metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+import (
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+)
 
 // Keys of the labels of all objects.
 const (
@@ -39,3 +41,8 @@ func ObjectMeta(namespace, name, component string) metav1.ObjectMeta {
 
 // LabelManagedBy names the tool that owns an object, such as Helm.
 const LabelManagedBy = "app.kubernetes.io/managed-by"
+
+// SelectorText is [Selector] for a list request.
+func SelectorText(component string) string {
+	return metav1.FormatLabelSelector(&metav1.LabelSelector{MatchLabels: Selector(component)})
+}

@@ -1,4 +1,4 @@
-package install
+package csidriver
 
 import (
 	"slices"

@@ -1,30 +1,13 @@
-package install
+package podstatus
 
 import (
-	"context"
-	"errors"
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
 
 	"causeway/k8s/install/internal/kube"
-	"causeway/k8s/install/internal/podstatus"
-	"causeway/k8s/install/progress"
+	"causeway/k8s/install/internal/naming"
 )
-
-// The CLI's exit code 130 depends on the error.
-func TestAnInterruptedWaitIsNoTimeout(t *testing.T) {
-	ctx, interrupt := context.WithCancel(t.Context())
-	interrupt()
-	agents := kube.OfKind("apps/v1", "DaemonSet")
-	agents.SetNamespace(DefaultNamespace)
-	agents.SetName(AgentName)
-
-	err := clusterOf(t, nil).rollouts.waitFor(ctx, agents, func(progress.Step) {})
-	if !errors.Is(err, context.Canceled) {
-		t.Errorf("got %v, want an interruption", err)
-	}
-}
 
 func TestWaitGivesUpOnAnAgent(t *testing.T) {
 	const invalid = "/etc/causeway/agent.yaml: node.podCIDRs"
@@ -40,12 +23,12 @@ func TestWaitGivesUpOnAnAgent(t *testing.T) {
 		{"2", "the kernel lacks bpf_loop (see docs/use/platforms.md#kernels)", 0, true},
 	} {
 		pod := corev1.Pod{Status: corev1.PodStatus{ContainerStatuses: []corev1.ContainerStatus{{
-			Name: AgentContainer, RestartCount: tc.restarts, LastTerminationState: corev1.ContainerState{
+			Name: naming.AgentContainer, RestartCount: tc.restarts, LastTerminationState: corev1.ContainerState{
 				Terminated: &corev1.ContainerStateTerminated{ExitCode: 1, Message: tc.message},
 			},
 		}}},
 			Labels: map[string]string{"pod-template-generation": tc.generation}}
-		if got := podstatus.HopelessAgent(set.Unstructured, []corev1.Pod{pod}, nil); (got != "") != tc.want {
+		if got := HopelessAgent(set.Unstructured, []corev1.Pod{pod}, nil); (got != "") != tc.want {
 			t.Errorf("%+v: got %q", tc, got)
 		}
 	}

@@ -1,4 +1,6 @@
-package install
+// Package csidriver protects the CSIDriver of the SVID volume, which other software may own
+// and running pods may need.
+package csidriver
 
 import (
 	"context"
@@ -14,26 +16,29 @@ import (
 	"causeway/k8s/install/internal/naming"
 )
 
-// driverOwner reports whether a CSIDriver is ours, or that of other software such
+// Kind is the kind of the object.
+const Kind = "CSIDriver"
+
+// Owner reports whether a CSIDriver is ours, or that of other software such
 // as SPIRE. Causeway neither changes nor deletes the latter.
-func (c *apiClient) driverOwner(ctx context.Context, name string) (ours, foreign bool, err error) {
-	driver := kube.OfKind("storage.k8s.io/v1", csiDriverKind)
+func Owner(ctx context.Context, api *kube.Client, name string) (ours, foreign bool, err error) {
+	driver := kube.OfKind("storage.k8s.io/v1", Kind)
 	driver.SetName(name)
-	has, err := c.Resource(driver).Get(ctx, name, metav1.GetOptions{})
+	has, err := api.Resource(driver).Get(ctx, name, metav1.GetOptions{})
 	if apierrors.IsNotFound(err) {
 		return false, false, nil
 	} else if err != nil {
-		return false, false, c.Explain(driver, err)
+		return false, false, api.Explain(driver, err)
 	}
 	ours = has.GetLabels()[naming.LabelPartOf] == "causeway"
 	return ours, !ours, nil
 }
 
-// checkDriverChange rejects taking over another driver, and removing ours while
+// CheckChange rejects taking over another driver, and removing ours while
 // pods use it: the kubelet cannot finish deleting a pod without its driver.
-func (c *apiClient) checkDriverChange(ctx context.Context, has, wanted string) error {
+func CheckChange(ctx context.Context, api *kube.Client, has, wanted string) error {
 	if wanted != "" {
-		if _, foreign, err := c.driverOwner(ctx, wanted); err != nil {
+		if _, foreign, err := Owner(ctx, api, wanted); err != nil {
 			return err
 		} else if foreign {
 			return fmt.Errorf("the CSIDriver %s belongs to other software: %s to run beside it, or %s",
@@ -44,12 +49,12 @@ func (c *apiClient) checkDriverChange(ctx context.Context, has, wanted string) e
 	if has == "" || has == wanted {
 		return nil
 	}
-	if ours, _, err := c.driverOwner(ctx, has); err != nil || !ours {
+	if ours, _, err := Owner(ctx, api, has); err != nil || !ours {
 		return err
 	}
-	pods, err := kube.List[corev1.Pod](ctx, c, metav1.NamespaceAll, metav1.ListOptions{})
+	pods, err := kube.List[corev1.Pod](ctx, api, metav1.NamespaceAll, metav1.ListOptions{})
 	if err != nil {
-		return fmt.Errorf("the API server %s: list pods: %w", c.Host, err)
+		return fmt.Errorf("the API server %s: list pods: %w", api.Host, err)
 	}
 	if users := podsWithDriver(pods, has); len(users) > 0 {
 		return fmt.Errorf("%d pods, such as %s, have a volume of the CSI driver %s, and could not terminate "+
@@ -69,5 +74,3 @@ func podsWithDriver(pods []corev1.Pod, driver string) (names []string) {
 	}
 	return names
 }
-
-const csiDriverKind = "CSIDriver"
