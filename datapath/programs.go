@@ -9,6 +9,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"reflect"
 
 	"github.com/cilium/ebpf"
 )
@@ -31,90 +32,21 @@ type loader struct {
 func newLoader(cfg Config, maps *bpfMaps, conns map[string]*ebpf.Map) (*loader, error) {
 	l := &loader{
 		dir: filepath.Join(cfg.PinDir, "programs"), used: map[string]bool{connDirName: true},
-		flows: !cfg.DisableFlows, cpus: cfg.cpuCount(),
-	}
-	l.maps = map[string]*ebpf.Map{
-		bpfMapAddresses:         maps.Addresses,
-		bpfMapEndpoints:         maps.Endpoints,
-		bpfMapNodes:             maps.Nodes,
-		bpfMapFrontends:         maps.Frontends,
-		bpfMapServices:          maps.Services,
-		bpfMapSlots:             maps.Slots,
-		bpfMapBackends:          maps.Backends,
-		bpfMapDrops:             maps.Drops,
-		bpfMapFlows:             maps.Flows,
-		bpfMapTranslations:      maps.Translations,
-		bpfMapUdpPeers:          maps.UdpPeers,
-		bpfMapUdpSockets:        maps.UdpSockets,
-		bpfMapUdpLater:          maps.UdpLater,
-		bpfMapUdpDirect:         maps.UdpDirect,
-		bpfMapPodLinks:          maps.PodLinks,
-		bpfMapUdpShares:         maps.UdpShares,
-		bpfMapMapLosses:         maps.MapLosses,
-		bpfMapSocketBackends:    maps.SocketBackends,
-		bpfMapTcpPeers:          maps.TcpPeers,
-		bpfMapSessionsSlot:      maps.SessionsSlot,
-		bpfMapNodeActivity:      maps.NodeActivity,
-		bpfMapEchoAnswers:       maps.EchoAnswers,
-		bpfMapOutsideFrontends:  maps.OutsideFrontends,
-		bpfMapSources:           maps.Sources,
-		bpfMapNat:               maps.Nat,
-		bpfMapOwnAddresses:      maps.OwnAddresses,
-		bpfMapHostGuard:         maps.HostGuard,
-		bpfMapGuardContacts:     maps.GuardContacts,
-		bpfMapAliases:           maps.Aliases,
-		bpfMapSightings:         maps.Sightings,
-		bpfMapPolicyPrograms:    maps.PolicyPrograms,
-		bpfMapL7Listeners:       maps.L7Listeners,
-		bpfMapL7Addresses:       maps.L7Addresses,
-		bpfMapPolicyCache:       maps.PolicyCache,
-		bpfMapPolicyEpoch:       maps.PolicyEpoch,
-		bpfMapPolicySockets:     maps.PolicySockets,
-		bpfMapGatewayListeners:  maps.GatewayListeners,
-		bpfMapGatewayIps:        maps.GatewayIps,
-		bpfMapGatewayPortsSlot:  maps.GatewayPortsSlot,
-		bpfMapGatewayAnnounced:  maps.GatewayAnnounced,
-		bpfMapFlowTable:         maps.FlowTable,
-		bpfMapFlowEvents:        maps.FlowEvents,
-		bpfMapFlowCounters:      maps.FlowCounters,
-		bpfMapFlowLimits:        maps.FlowLimits,
-		bpfMapFlowDatagrams:     maps.FlowDatagrams,
-		bpfMapAliasRanges:       maps.AliasRanges,
-		bpfMapDualPeersSlot:     maps.DualPeersSlot,
-		bpfMapLearned:           maps.Learned,
-		bpfMapLearnedCounts:     maps.LearnedCounts,
-		bpfMapAddressLeases:     maps.AddressLeases,
-		bpfMapFormerIdentities:  maps.FormerIdentities,
-		bpfMapAttempts:          maps.Attempts,
-		bpfMapMoverProgram:      maps.MoverProgram,
-		bpfMapLeftNeighbors:     maps.LeftNeighbors,
-		bpfMapMoveCounts:        maps.MoveCounts,
-		bpfMapSplits:            maps.Splits,
-		bpfMapClusterSlotsSlot:  maps.ClusterSlotsSlot,
-		bpfMapMaglev:            maps.Maglev,
-		bpfMapL7Targets:         maps.L7Targets,
-		bpfMapBalancerProgram:   maps.BalancerProgram,
-		bpfMapHandoverStage:     maps.HandoverStage,
-		bpfMapSidecars:          maps.Sidecars,
-		bpfMapAuthRoles:         maps.AuthRoles,
-		bpfMapIntercepts:        maps.Intercepts,
-		bpfMapPeerScopes:        maps.PeerScopes,
-		bpfMapOpenPorts:         maps.OpenPorts,
-		bpfMapPeerExportsSlot:   maps.PeerExportsSlot,
-		bpfMapHiddenSockets:     maps.HiddenSockets,
-		bpfMapMasquerades:       maps.Masquerades,
-		bpfMapMasqueradeIps:     maps.MasqueradeIps,
-		bpfMapUnmasqueraded:     maps.Unmasqueraded,
-		bpfMapNativePaths:       maps.NativePaths,
-		bpfMapNativeSources:     maps.NativeSources,
-		bpfMapNativeMessages:    maps.NativeMessages,
-		bpfMapUnderlayFragments: maps.UnderlayFragments,
-		bpfMapOrigins:           maps.Origins,
-		bpfMapParkedPackets:     maps.ParkedPackets,
-		bpfMapSentPackets:       maps.SentPackets,
-		bpfMapCompactPeers:      maps.CompactPeers,
+		maps: pinnedMaps(maps), flows: !cfg.DisableFlows, cpus: cfg.cpuCount(),
 	}
 	return l.with(conns)
+}
+
+// pinnedMaps returns the maps that the objects share, by name. Of an unpinned map, such
+// as scratch, each object has its own copy.
+func pinnedMaps(all *bpfMaps) map[string]*ebpf.Map {
+	pinned := map[string]*ebpf.Map{}
+	for field, value := range reflect.ValueOf(all).Elem().Fields() {
+		if m := value.Interface().(*ebpf.Map); m.IsPinned() {
+			pinned[field.Tag.Get("ebpf")] = m
+		}
+	}
+	return pinned
 }
 
 // with returns a copy of the loader with additional maps.
