@@ -16,90 +16,8 @@ import (
 //
 // Used for safe lookups in a Collection or CollectionSpec.
 const (
-	deliveryMapAddresses         = "addresses"
-	deliveryMapAliasRanges       = "alias_ranges"
-	deliveryMapAliases           = "aliases"
-	deliveryMapAttempts          = "attempts"
-	deliveryMapBackends          = "backends"
-	deliveryMapBalancerProgram   = "balancer_program"
-	deliveryMapClusterSlotsSlot  = "cluster_slots_slot"
-	deliveryMapConnHolders       = "conn_holders"
-	deliveryMapConnLedgers       = "conn_ledgers"
-	deliveryMapConnMoreNat       = "conn_more_nat"
-	deliveryMapConnRejections    = "conn_rejections"
-	deliveryMapConnSettings      = "conn_settings"
-	deliveryMapDrops             = "drops"
-	deliveryMapDualPeersSlot     = "dual_peers_slot"
-	deliveryMapEchoAnswers       = "echo_answers"
-	deliveryMapEndpoints         = "endpoints"
-	deliveryMapFlowCounters      = "flow_counters"
-	deliveryMapFlowDatagrams     = "flow_datagrams"
-	deliveryMapFlowEvents        = "flow_events"
-	deliveryMapFlowLimits        = "flow_limits"
-	deliveryMapFlowTable         = "flow_table"
-	deliveryMapFlows             = "flows"
-	deliveryMapFormerIdentities  = "former_identities"
-	deliveryMapFragmented        = "fragmented"
-	deliveryMapFrontends         = "frontends"
-	deliveryMapGatewayIps        = "gateway_ips"
-	deliveryMapGatewayListeners  = "gateway_listeners"
-	deliveryMapGatewayPortsSlot  = "gateway_ports_slot"
-	deliveryMapHandoverStage     = "handover_stage"
-	deliveryMapHiddenSockets     = "hidden_sockets"
-	deliveryMapL7Addresses       = "l7_addresses"
-	deliveryMapL7Listeners       = "l7_listeners"
-	deliveryMapL7Targets         = "l7_targets"
-	deliveryMapLearned           = "learned"
-	deliveryMapMaglev            = "maglev"
-	deliveryMapMoverProgram      = "mover_program"
-	deliveryMapNat               = "nat"
-	deliveryMapNodes             = "nodes"
-	deliveryMapOrigins           = "origins"
-	deliveryMapOutsideFrontends  = "outside_frontends"
-	deliveryMapOwnAddresses      = "own_addresses"
-	deliveryMapPeerExportsSlot   = "peer_exports_slot"
-	deliveryMapPeerScopes        = "peer_scopes"
-	deliveryMapPodLinks          = "pod_links"
-	deliveryMapPolicyCache       = "policy_cache"
-	deliveryMapPolicyEpoch       = "policy_epoch"
-	deliveryMapPolicyPrograms    = "policy_programs"
-	deliveryMapPolicySockets     = "policy_sockets"
-	deliveryMapScratch           = "scratch"
-	deliveryMapServices          = "services"
-	deliveryMapSessionsSlot      = "sessions_slot"
-	deliveryMapSightings         = "sightings"
-	deliveryMapSlots             = "slots"
-	deliveryMapSocketBackends    = "socket_backends"
-	deliveryMapSources           = "sources"
-	deliveryMapSplits            = "splits"
-	deliveryMapTcpPeers          = "tcp_peers"
-	deliveryMapTranslations      = "translations"
-	deliveryMapUdpPeers          = "udp_peers"
-	deliveryMapUdpShares         = "udp_shares"
-	deliveryMapUnderlayFragments = "underlay_fragments"
-	deliveryProgDeliverToPod     = "deliver_to_pod"
-	deliveryProgInsidePod        = "inside_pod"
-	deliveryVarBesideCilium      = "beside_cilium"
-	deliveryVarChainedCluster    = "chained_cluster"
-	deliveryVarClusterSlotsTypes = "cluster_slots_types"
-	deliveryVarConnNumbers       = "conn_numbers"
-	deliveryVarDualPeersTypes    = "dual_peers_types"
-	deliveryVarFlowsEnabled      = "flows_enabled"
-	deliveryVarGatewayPortsTypes = "gateway_ports_types"
-	deliveryVarGatewayUid        = "gateway_uid"
-	deliveryVarHandover          = "handover"
-	deliveryVarLazyIndex         = "lazy_index"
-	deliveryVarNodeAddress       = "node_address"
-	deliveryVarNodeNamespace     = "node_namespace"
-	deliveryVarNodeOther         = "node_other"
-	deliveryVarNumberedCluster   = "numbered_cluster"
-	deliveryVarOwnCluster        = "own_cluster"
-	deliveryVarPeerExportsTypes  = "peer_exports_types"
-	deliveryVarPodSideAddress    = "pod_side_address"
-	deliveryVarPodSideOther      = "pod_side_other"
-	deliveryVarScratchKeys       = "scratch_keys"
-	deliveryVarSessionsTypes     = "sessions_types"
-	deliveryVarVxlanPort         = "vxlan_port"
+	deliveryProgDeliverToPod = "deliver_to_pod"
+	deliveryProgInsidePod    = "inside_pod"
 )
 
 // loadDelivery returns the embedded CollectionSpec for delivery.
@@ -152,94 +70,12 @@ type deliveryProgramSpecs struct {
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type deliveryMapSpecs struct {
-	Addresses         *ebpf.MapSpec `ebpf:"addresses"`
-	AliasRanges       *ebpf.MapSpec `ebpf:"alias_ranges"`
-	Aliases           *ebpf.MapSpec `ebpf:"aliases"`
-	Attempts          *ebpf.MapSpec `ebpf:"attempts"`
-	Backends          *ebpf.MapSpec `ebpf:"backends"`
-	BalancerProgram   *ebpf.MapSpec `ebpf:"balancer_program"`
-	ClusterSlotsSlot  *ebpf.MapSpec `ebpf:"cluster_slots_slot"`
-	ConnHolders       *ebpf.MapSpec `ebpf:"conn_holders"`
-	ConnLedgers       *ebpf.MapSpec `ebpf:"conn_ledgers"`
-	ConnMoreNat       *ebpf.MapSpec `ebpf:"conn_more_nat"`
-	ConnRejections    *ebpf.MapSpec `ebpf:"conn_rejections"`
-	ConnSettings      *ebpf.MapSpec `ebpf:"conn_settings"`
-	Drops             *ebpf.MapSpec `ebpf:"drops"`
-	DualPeersSlot     *ebpf.MapSpec `ebpf:"dual_peers_slot"`
-	EchoAnswers       *ebpf.MapSpec `ebpf:"echo_answers"`
-	Endpoints         *ebpf.MapSpec `ebpf:"endpoints"`
-	FlowCounters      *ebpf.MapSpec `ebpf:"flow_counters"`
-	FlowDatagrams     *ebpf.MapSpec `ebpf:"flow_datagrams"`
-	FlowEvents        *ebpf.MapSpec `ebpf:"flow_events"`
-	FlowLimits        *ebpf.MapSpec `ebpf:"flow_limits"`
-	FlowTable         *ebpf.MapSpec `ebpf:"flow_table"`
-	Flows             *ebpf.MapSpec `ebpf:"flows"`
-	FormerIdentities  *ebpf.MapSpec `ebpf:"former_identities"`
-	Fragmented        *ebpf.MapSpec `ebpf:"fragmented"`
-	Frontends         *ebpf.MapSpec `ebpf:"frontends"`
-	GatewayIps        *ebpf.MapSpec `ebpf:"gateway_ips"`
-	GatewayListeners  *ebpf.MapSpec `ebpf:"gateway_listeners"`
-	GatewayPortsSlot  *ebpf.MapSpec `ebpf:"gateway_ports_slot"`
-	HandoverStage     *ebpf.MapSpec `ebpf:"handover_stage"`
-	HiddenSockets     *ebpf.MapSpec `ebpf:"hidden_sockets"`
-	L7Addresses       *ebpf.MapSpec `ebpf:"l7_addresses"`
-	L7Listeners       *ebpf.MapSpec `ebpf:"l7_listeners"`
-	L7Targets         *ebpf.MapSpec `ebpf:"l7_targets"`
-	Learned           *ebpf.MapSpec `ebpf:"learned"`
-	Maglev            *ebpf.MapSpec `ebpf:"maglev"`
-	MoverProgram      *ebpf.MapSpec `ebpf:"mover_program"`
-	Nat               *ebpf.MapSpec `ebpf:"nat"`
-	Nodes             *ebpf.MapSpec `ebpf:"nodes"`
-	Origins           *ebpf.MapSpec `ebpf:"origins"`
-	OutsideFrontends  *ebpf.MapSpec `ebpf:"outside_frontends"`
-	OwnAddresses      *ebpf.MapSpec `ebpf:"own_addresses"`
-	PeerExportsSlot   *ebpf.MapSpec `ebpf:"peer_exports_slot"`
-	PeerScopes        *ebpf.MapSpec `ebpf:"peer_scopes"`
-	PodLinks          *ebpf.MapSpec `ebpf:"pod_links"`
-	PolicyCache       *ebpf.MapSpec `ebpf:"policy_cache"`
-	PolicyEpoch       *ebpf.MapSpec `ebpf:"policy_epoch"`
-	PolicyPrograms    *ebpf.MapSpec `ebpf:"policy_programs"`
-	PolicySockets     *ebpf.MapSpec `ebpf:"policy_sockets"`
-	Scratch           *ebpf.MapSpec `ebpf:"scratch"`
-	Services          *ebpf.MapSpec `ebpf:"services"`
-	SessionsSlot      *ebpf.MapSpec `ebpf:"sessions_slot"`
-	Sightings         *ebpf.MapSpec `ebpf:"sightings"`
-	Slots             *ebpf.MapSpec `ebpf:"slots"`
-	SocketBackends    *ebpf.MapSpec `ebpf:"socket_backends"`
-	Sources           *ebpf.MapSpec `ebpf:"sources"`
-	Splits            *ebpf.MapSpec `ebpf:"splits"`
-	TcpPeers          *ebpf.MapSpec `ebpf:"tcp_peers"`
-	Translations      *ebpf.MapSpec `ebpf:"translations"`
-	UdpPeers          *ebpf.MapSpec `ebpf:"udp_peers"`
-	UdpShares         *ebpf.MapSpec `ebpf:"udp_shares"`
-	UnderlayFragments *ebpf.MapSpec `ebpf:"underlay_fragments"`
 }
 
 // deliveryVariableSpecs contains global variables before they are loaded into the kernel.
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type deliveryVariableSpecs struct {
-	BesideCilium      *ebpf.VariableSpec `ebpf:"beside_cilium"`
-	ChainedCluster    *ebpf.VariableSpec `ebpf:"chained_cluster"`
-	ClusterSlotsTypes *ebpf.VariableSpec `ebpf:"cluster_slots_types"`
-	ConnNumbers       *ebpf.VariableSpec `ebpf:"conn_numbers"`
-	DualPeersTypes    *ebpf.VariableSpec `ebpf:"dual_peers_types"`
-	FlowsEnabled      *ebpf.VariableSpec `ebpf:"flows_enabled"`
-	GatewayPortsTypes *ebpf.VariableSpec `ebpf:"gateway_ports_types"`
-	GatewayUid        *ebpf.VariableSpec `ebpf:"gateway_uid"`
-	Handover          *ebpf.VariableSpec `ebpf:"handover"`
-	LazyIndex         *ebpf.VariableSpec `ebpf:"lazy_index"`
-	NodeAddress       *ebpf.VariableSpec `ebpf:"node_address"`
-	NodeNamespace     *ebpf.VariableSpec `ebpf:"node_namespace"`
-	NodeOther         *ebpf.VariableSpec `ebpf:"node_other"`
-	NumberedCluster   *ebpf.VariableSpec `ebpf:"numbered_cluster"`
-	OwnCluster        *ebpf.VariableSpec `ebpf:"own_cluster"`
-	PeerExportsTypes  *ebpf.VariableSpec `ebpf:"peer_exports_types"`
-	PodSideAddress    *ebpf.VariableSpec `ebpf:"pod_side_address"`
-	PodSideOther      *ebpf.VariableSpec `ebpf:"pod_side_other"`
-	ScratchKeys       *ebpf.VariableSpec `ebpf:"scratch_keys"`
-	SessionsTypes     *ebpf.VariableSpec `ebpf:"sessions_types"`
-	VxlanPort         *ebpf.VariableSpec `ebpf:"vxlan_port"`
 }
 
 // deliveryObjects contains all objects after they have been loaded into the kernel.
@@ -262,160 +98,16 @@ func (o *deliveryObjects) Close() error {
 //
 // It can be passed to loadDeliveryObjects or ebpf.CollectionSpec.LoadAndAssign.
 type deliveryMaps struct {
-	Addresses         *ebpf.Map `ebpf:"addresses"`
-	AliasRanges       *ebpf.Map `ebpf:"alias_ranges"`
-	Aliases           *ebpf.Map `ebpf:"aliases"`
-	Attempts          *ebpf.Map `ebpf:"attempts"`
-	Backends          *ebpf.Map `ebpf:"backends"`
-	BalancerProgram   *ebpf.Map `ebpf:"balancer_program"`
-	ClusterSlotsSlot  *ebpf.Map `ebpf:"cluster_slots_slot"`
-	ConnHolders       *ebpf.Map `ebpf:"conn_holders"`
-	ConnLedgers       *ebpf.Map `ebpf:"conn_ledgers"`
-	ConnMoreNat       *ebpf.Map `ebpf:"conn_more_nat"`
-	ConnRejections    *ebpf.Map `ebpf:"conn_rejections"`
-	ConnSettings      *ebpf.Map `ebpf:"conn_settings"`
-	Drops             *ebpf.Map `ebpf:"drops"`
-	DualPeersSlot     *ebpf.Map `ebpf:"dual_peers_slot"`
-	EchoAnswers       *ebpf.Map `ebpf:"echo_answers"`
-	Endpoints         *ebpf.Map `ebpf:"endpoints"`
-	FlowCounters      *ebpf.Map `ebpf:"flow_counters"`
-	FlowDatagrams     *ebpf.Map `ebpf:"flow_datagrams"`
-	FlowEvents        *ebpf.Map `ebpf:"flow_events"`
-	FlowLimits        *ebpf.Map `ebpf:"flow_limits"`
-	FlowTable         *ebpf.Map `ebpf:"flow_table"`
-	Flows             *ebpf.Map `ebpf:"flows"`
-	FormerIdentities  *ebpf.Map `ebpf:"former_identities"`
-	Fragmented        *ebpf.Map `ebpf:"fragmented"`
-	Frontends         *ebpf.Map `ebpf:"frontends"`
-	GatewayIps        *ebpf.Map `ebpf:"gateway_ips"`
-	GatewayListeners  *ebpf.Map `ebpf:"gateway_listeners"`
-	GatewayPortsSlot  *ebpf.Map `ebpf:"gateway_ports_slot"`
-	HandoverStage     *ebpf.Map `ebpf:"handover_stage"`
-	HiddenSockets     *ebpf.Map `ebpf:"hidden_sockets"`
-	L7Addresses       *ebpf.Map `ebpf:"l7_addresses"`
-	L7Listeners       *ebpf.Map `ebpf:"l7_listeners"`
-	L7Targets         *ebpf.Map `ebpf:"l7_targets"`
-	Learned           *ebpf.Map `ebpf:"learned"`
-	Maglev            *ebpf.Map `ebpf:"maglev"`
-	MoverProgram      *ebpf.Map `ebpf:"mover_program"`
-	Nat               *ebpf.Map `ebpf:"nat"`
-	Nodes             *ebpf.Map `ebpf:"nodes"`
-	Origins           *ebpf.Map `ebpf:"origins"`
-	OutsideFrontends  *ebpf.Map `ebpf:"outside_frontends"`
-	OwnAddresses      *ebpf.Map `ebpf:"own_addresses"`
-	PeerExportsSlot   *ebpf.Map `ebpf:"peer_exports_slot"`
-	PeerScopes        *ebpf.Map `ebpf:"peer_scopes"`
-	PodLinks          *ebpf.Map `ebpf:"pod_links"`
-	PolicyCache       *ebpf.Map `ebpf:"policy_cache"`
-	PolicyEpoch       *ebpf.Map `ebpf:"policy_epoch"`
-	PolicyPrograms    *ebpf.Map `ebpf:"policy_programs"`
-	PolicySockets     *ebpf.Map `ebpf:"policy_sockets"`
-	Scratch           *ebpf.Map `ebpf:"scratch"`
-	Services          *ebpf.Map `ebpf:"services"`
-	SessionsSlot      *ebpf.Map `ebpf:"sessions_slot"`
-	Sightings         *ebpf.Map `ebpf:"sightings"`
-	Slots             *ebpf.Map `ebpf:"slots"`
-	SocketBackends    *ebpf.Map `ebpf:"socket_backends"`
-	Sources           *ebpf.Map `ebpf:"sources"`
-	Splits            *ebpf.Map `ebpf:"splits"`
-	TcpPeers          *ebpf.Map `ebpf:"tcp_peers"`
-	Translations      *ebpf.Map `ebpf:"translations"`
-	UdpPeers          *ebpf.Map `ebpf:"udp_peers"`
-	UdpShares         *ebpf.Map `ebpf:"udp_shares"`
-	UnderlayFragments *ebpf.Map `ebpf:"underlay_fragments"`
 }
 
 func (m *deliveryMaps) Close() error {
-	return _DeliveryClose(
-		m.Addresses,
-		m.AliasRanges,
-		m.Aliases,
-		m.Attempts,
-		m.Backends,
-		m.BalancerProgram,
-		m.ClusterSlotsSlot,
-		m.ConnHolders,
-		m.ConnLedgers,
-		m.ConnMoreNat,
-		m.ConnRejections,
-		m.ConnSettings,
-		m.Drops,
-		m.DualPeersSlot,
-		m.EchoAnswers,
-		m.Endpoints,
-		m.FlowCounters,
-		m.FlowDatagrams,
-		m.FlowEvents,
-		m.FlowLimits,
-		m.FlowTable,
-		m.Flows,
-		m.FormerIdentities,
-		m.Fragmented,
-		m.Frontends,
-		m.GatewayIps,
-		m.GatewayListeners,
-		m.GatewayPortsSlot,
-		m.HandoverStage,
-		m.HiddenSockets,
-		m.L7Addresses,
-		m.L7Listeners,
-		m.L7Targets,
-		m.Learned,
-		m.Maglev,
-		m.MoverProgram,
-		m.Nat,
-		m.Nodes,
-		m.Origins,
-		m.OutsideFrontends,
-		m.OwnAddresses,
-		m.PeerExportsSlot,
-		m.PeerScopes,
-		m.PodLinks,
-		m.PolicyCache,
-		m.PolicyEpoch,
-		m.PolicyPrograms,
-		m.PolicySockets,
-		m.Scratch,
-		m.Services,
-		m.SessionsSlot,
-		m.Sightings,
-		m.Slots,
-		m.SocketBackends,
-		m.Sources,
-		m.Splits,
-		m.TcpPeers,
-		m.Translations,
-		m.UdpPeers,
-		m.UdpShares,
-		m.UnderlayFragments,
-	)
+	return _DeliveryClose()
 }
 
 // deliveryVariables contains all global variables after they have been loaded into the kernel.
 //
 // It can be passed to loadDeliveryObjects or ebpf.CollectionSpec.LoadAndAssign.
 type deliveryVariables struct {
-	BesideCilium      *ebpf.Variable `ebpf:"beside_cilium"`
-	ChainedCluster    *ebpf.Variable `ebpf:"chained_cluster"`
-	ClusterSlotsTypes *ebpf.Variable `ebpf:"cluster_slots_types"`
-	ConnNumbers       *ebpf.Variable `ebpf:"conn_numbers"`
-	DualPeersTypes    *ebpf.Variable `ebpf:"dual_peers_types"`
-	FlowsEnabled      *ebpf.Variable `ebpf:"flows_enabled"`
-	GatewayPortsTypes *ebpf.Variable `ebpf:"gateway_ports_types"`
-	GatewayUid        *ebpf.Variable `ebpf:"gateway_uid"`
-	Handover          *ebpf.Variable `ebpf:"handover"`
-	LazyIndex         *ebpf.Variable `ebpf:"lazy_index"`
-	NodeAddress       *ebpf.Variable `ebpf:"node_address"`
-	NodeNamespace     *ebpf.Variable `ebpf:"node_namespace"`
-	NodeOther         *ebpf.Variable `ebpf:"node_other"`
-	NumberedCluster   *ebpf.Variable `ebpf:"numbered_cluster"`
-	OwnCluster        *ebpf.Variable `ebpf:"own_cluster"`
-	PeerExportsTypes  *ebpf.Variable `ebpf:"peer_exports_types"`
-	PodSideAddress    *ebpf.Variable `ebpf:"pod_side_address"`
-	PodSideOther      *ebpf.Variable `ebpf:"pod_side_other"`
-	ScratchKeys       *ebpf.Variable `ebpf:"scratch_keys"`
-	SessionsTypes     *ebpf.Variable `ebpf:"sessions_types"`
-	VxlanPort         *ebpf.Variable `ebpf:"vxlan_port"`
 }
 
 // deliveryPrograms contains all programs after they have been loaded into the kernel.

@@ -16,86 +16,9 @@ import (
 //
 // Used for safe lookups in a Collection or CollectionSpec.
 const (
-	interceptMapAddresses         = "addresses"
-	interceptMapAliasRanges       = "alias_ranges"
-	interceptMapAliases           = "aliases"
-	interceptMapAttempts          = "attempts"
-	interceptMapBackends          = "backends"
-	interceptMapBalancerProgram   = "balancer_program"
-	interceptMapConnHolders       = "conn_holders"
-	interceptMapConnLedgers       = "conn_ledgers"
-	interceptMapConnMoreNat       = "conn_more_nat"
-	interceptMapConnRejections    = "conn_rejections"
-	interceptMapConnSettings      = "conn_settings"
-	interceptMapDrops             = "drops"
-	interceptMapDualPeersSlot     = "dual_peers_slot"
-	interceptMapEchoAnswers       = "echo_answers"
-	interceptMapEndpoints         = "endpoints"
-	interceptMapFlowCounters      = "flow_counters"
-	interceptMapFlowDatagrams     = "flow_datagrams"
-	interceptMapFlowEvents        = "flow_events"
-	interceptMapFlowLimits        = "flow_limits"
-	interceptMapFlowTable         = "flow_table"
-	interceptMapFlows             = "flows"
-	interceptMapFormerIdentities  = "former_identities"
-	interceptMapFragmented        = "fragmented"
-	interceptMapFrontends         = "frontends"
-	interceptMapGatewayIps        = "gateway_ips"
-	interceptMapGatewayListeners  = "gateway_listeners"
-	interceptMapGatewayPortsSlot  = "gateway_ports_slot"
-	interceptMapIntercepts        = "intercepts"
-	interceptMapL7Addresses       = "l7_addresses"
-	interceptMapL7Listeners       = "l7_listeners"
-	interceptMapLearned           = "learned"
-	interceptMapMoverProgram      = "mover_program"
-	interceptMapNat               = "nat"
-	interceptMapNativePaths       = "native_paths"
-	interceptMapNativeSources     = "native_sources"
-	interceptMapNodeActivity      = "node_activity"
-	interceptMapNodes             = "nodes"
-	interceptMapOrigins           = "origins"
-	interceptMapOutsideFrontends  = "outside_frontends"
-	interceptMapOwnAddresses      = "own_addresses"
-	interceptMapParkedPackets     = "parked_packets"
-	interceptMapPeerExportsSlot   = "peer_exports_slot"
-	interceptMapPeerScopes        = "peer_scopes"
-	interceptMapPolicyPrograms    = "policy_programs"
-	interceptMapScratch           = "scratch"
-	interceptMapSentPackets       = "sent_packets"
-	interceptMapServices          = "services"
-	interceptMapSightings         = "sightings"
-	interceptMapSlots             = "slots"
-	interceptMapSocketBackends    = "socket_backends"
-	interceptMapTcpPeers          = "tcp_peers"
-	interceptMapTranslations      = "translations"
-	interceptMapUdpPeers          = "udp_peers"
-	interceptMapUdpShares         = "udp_shares"
-	interceptMapUnderlayFragments = "underlay_fragments"
-	interceptProgInterceptL2      = "intercept_l2"
-	interceptProgInterceptL3      = "intercept_l3"
-	interceptProgInterceptWg      = "intercept_wg"
-	interceptVarBesideCilium      = "beside_cilium"
-	interceptVarChainedCluster    = "chained_cluster"
-	interceptVarConnNumbers       = "conn_numbers"
-	interceptVarDualPeersTypes    = "dual_peers_types"
-	interceptVarEncryptsPods      = "encrypts_pods"
-	interceptVarFlowsEnabled      = "flows_enabled"
-	interceptVarGatewayPortsTypes = "gateway_ports_types"
-	interceptVarGatewayUid        = "gateway_uid"
-	interceptVarLazyIndex         = "lazy_index"
-	interceptVarNativeIfindex     = "native_ifindex"
-	interceptVarNodeAddress       = "node_address"
-	interceptVarNodeNamespace     = "node_namespace"
-	interceptVarNodeOther         = "node_other"
-	interceptVarNumberedCluster   = "numbered_cluster"
-	interceptVarOwnCluster        = "own_cluster"
-	interceptVarPeerExportsTypes  = "peer_exports_types"
-	interceptVarPodSideAddress    = "pod_side_address"
-	interceptVarPodSideOther      = "pod_side_other"
-	interceptVarScratchKeys       = "scratch_keys"
-	interceptVarTunnelIfindex     = "tunnel_ifindex"
-	interceptVarUnderlayIfindex   = "underlay_ifindex"
-	interceptVarVxlanPort         = "vxlan_port"
+	interceptProgInterceptL2 = "intercept_l2"
+	interceptProgInterceptL3 = "intercept_l3"
+	interceptProgInterceptWg = "intercept_wg"
 )
 
 // loadIntercept returns the embedded CollectionSpec for intercept.
@@ -149,89 +72,12 @@ type interceptProgramSpecs struct {
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type interceptMapSpecs struct {
-	Addresses         *ebpf.MapSpec `ebpf:"addresses"`
-	AliasRanges       *ebpf.MapSpec `ebpf:"alias_ranges"`
-	Aliases           *ebpf.MapSpec `ebpf:"aliases"`
-	Attempts          *ebpf.MapSpec `ebpf:"attempts"`
-	Backends          *ebpf.MapSpec `ebpf:"backends"`
-	BalancerProgram   *ebpf.MapSpec `ebpf:"balancer_program"`
-	ConnHolders       *ebpf.MapSpec `ebpf:"conn_holders"`
-	ConnLedgers       *ebpf.MapSpec `ebpf:"conn_ledgers"`
-	ConnMoreNat       *ebpf.MapSpec `ebpf:"conn_more_nat"`
-	ConnRejections    *ebpf.MapSpec `ebpf:"conn_rejections"`
-	ConnSettings      *ebpf.MapSpec `ebpf:"conn_settings"`
-	Drops             *ebpf.MapSpec `ebpf:"drops"`
-	DualPeersSlot     *ebpf.MapSpec `ebpf:"dual_peers_slot"`
-	EchoAnswers       *ebpf.MapSpec `ebpf:"echo_answers"`
-	Endpoints         *ebpf.MapSpec `ebpf:"endpoints"`
-	FlowCounters      *ebpf.MapSpec `ebpf:"flow_counters"`
-	FlowDatagrams     *ebpf.MapSpec `ebpf:"flow_datagrams"`
-	FlowEvents        *ebpf.MapSpec `ebpf:"flow_events"`
-	FlowLimits        *ebpf.MapSpec `ebpf:"flow_limits"`
-	FlowTable         *ebpf.MapSpec `ebpf:"flow_table"`
-	Flows             *ebpf.MapSpec `ebpf:"flows"`
-	FormerIdentities  *ebpf.MapSpec `ebpf:"former_identities"`
-	Fragmented        *ebpf.MapSpec `ebpf:"fragmented"`
-	Frontends         *ebpf.MapSpec `ebpf:"frontends"`
-	GatewayIps        *ebpf.MapSpec `ebpf:"gateway_ips"`
-	GatewayListeners  *ebpf.MapSpec `ebpf:"gateway_listeners"`
-	GatewayPortsSlot  *ebpf.MapSpec `ebpf:"gateway_ports_slot"`
-	Intercepts        *ebpf.MapSpec `ebpf:"intercepts"`
-	L7Addresses       *ebpf.MapSpec `ebpf:"l7_addresses"`
-	L7Listeners       *ebpf.MapSpec `ebpf:"l7_listeners"`
-	Learned           *ebpf.MapSpec `ebpf:"learned"`
-	MoverProgram      *ebpf.MapSpec `ebpf:"mover_program"`
-	Nat               *ebpf.MapSpec `ebpf:"nat"`
-	NativePaths       *ebpf.MapSpec `ebpf:"native_paths"`
-	NativeSources     *ebpf.MapSpec `ebpf:"native_sources"`
-	NodeActivity      *ebpf.MapSpec `ebpf:"node_activity"`
-	Nodes             *ebpf.MapSpec `ebpf:"nodes"`
-	Origins           *ebpf.MapSpec `ebpf:"origins"`
-	OutsideFrontends  *ebpf.MapSpec `ebpf:"outside_frontends"`
-	OwnAddresses      *ebpf.MapSpec `ebpf:"own_addresses"`
-	ParkedPackets     *ebpf.MapSpec `ebpf:"parked_packets"`
-	PeerExportsSlot   *ebpf.MapSpec `ebpf:"peer_exports_slot"`
-	PeerScopes        *ebpf.MapSpec `ebpf:"peer_scopes"`
-	PolicyPrograms    *ebpf.MapSpec `ebpf:"policy_programs"`
-	Scratch           *ebpf.MapSpec `ebpf:"scratch"`
-	SentPackets       *ebpf.MapSpec `ebpf:"sent_packets"`
-	Services          *ebpf.MapSpec `ebpf:"services"`
-	Sightings         *ebpf.MapSpec `ebpf:"sightings"`
-	Slots             *ebpf.MapSpec `ebpf:"slots"`
-	SocketBackends    *ebpf.MapSpec `ebpf:"socket_backends"`
-	TcpPeers          *ebpf.MapSpec `ebpf:"tcp_peers"`
-	Translations      *ebpf.MapSpec `ebpf:"translations"`
-	UdpPeers          *ebpf.MapSpec `ebpf:"udp_peers"`
-	UdpShares         *ebpf.MapSpec `ebpf:"udp_shares"`
-	UnderlayFragments *ebpf.MapSpec `ebpf:"underlay_fragments"`
 }
 
 // interceptVariableSpecs contains global variables before they are loaded into the kernel.
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type interceptVariableSpecs struct {
-	BesideCilium      *ebpf.VariableSpec `ebpf:"beside_cilium"`
-	ChainedCluster    *ebpf.VariableSpec `ebpf:"chained_cluster"`
-	ConnNumbers       *ebpf.VariableSpec `ebpf:"conn_numbers"`
-	DualPeersTypes    *ebpf.VariableSpec `ebpf:"dual_peers_types"`
-	EncryptsPods      *ebpf.VariableSpec `ebpf:"encrypts_pods"`
-	FlowsEnabled      *ebpf.VariableSpec `ebpf:"flows_enabled"`
-	GatewayPortsTypes *ebpf.VariableSpec `ebpf:"gateway_ports_types"`
-	GatewayUid        *ebpf.VariableSpec `ebpf:"gateway_uid"`
-	LazyIndex         *ebpf.VariableSpec `ebpf:"lazy_index"`
-	NativeIfindex     *ebpf.VariableSpec `ebpf:"native_ifindex"`
-	NodeAddress       *ebpf.VariableSpec `ebpf:"node_address"`
-	NodeNamespace     *ebpf.VariableSpec `ebpf:"node_namespace"`
-	NodeOther         *ebpf.VariableSpec `ebpf:"node_other"`
-	NumberedCluster   *ebpf.VariableSpec `ebpf:"numbered_cluster"`
-	OwnCluster        *ebpf.VariableSpec `ebpf:"own_cluster"`
-	PeerExportsTypes  *ebpf.VariableSpec `ebpf:"peer_exports_types"`
-	PodSideAddress    *ebpf.VariableSpec `ebpf:"pod_side_address"`
-	PodSideOther      *ebpf.VariableSpec `ebpf:"pod_side_other"`
-	ScratchKeys       *ebpf.VariableSpec `ebpf:"scratch_keys"`
-	TunnelIfindex     *ebpf.VariableSpec `ebpf:"tunnel_ifindex"`
-	UnderlayIfindex   *ebpf.VariableSpec `ebpf:"underlay_ifindex"`
-	VxlanPort         *ebpf.VariableSpec `ebpf:"vxlan_port"`
 }
 
 // interceptObjects contains all objects after they have been loaded into the kernel.
@@ -254,149 +100,16 @@ func (o *interceptObjects) Close() error {
 //
 // It can be passed to loadInterceptObjects or ebpf.CollectionSpec.LoadAndAssign.
 type interceptMaps struct {
-	Addresses         *ebpf.Map `ebpf:"addresses"`
-	AliasRanges       *ebpf.Map `ebpf:"alias_ranges"`
-	Aliases           *ebpf.Map `ebpf:"aliases"`
-	Attempts          *ebpf.Map `ebpf:"attempts"`
-	Backends          *ebpf.Map `ebpf:"backends"`
-	BalancerProgram   *ebpf.Map `ebpf:"balancer_program"`
-	ConnHolders       *ebpf.Map `ebpf:"conn_holders"`
-	ConnLedgers       *ebpf.Map `ebpf:"conn_ledgers"`
-	ConnMoreNat       *ebpf.Map `ebpf:"conn_more_nat"`
-	ConnRejections    *ebpf.Map `ebpf:"conn_rejections"`
-	ConnSettings      *ebpf.Map `ebpf:"conn_settings"`
-	Drops             *ebpf.Map `ebpf:"drops"`
-	DualPeersSlot     *ebpf.Map `ebpf:"dual_peers_slot"`
-	EchoAnswers       *ebpf.Map `ebpf:"echo_answers"`
-	Endpoints         *ebpf.Map `ebpf:"endpoints"`
-	FlowCounters      *ebpf.Map `ebpf:"flow_counters"`
-	FlowDatagrams     *ebpf.Map `ebpf:"flow_datagrams"`
-	FlowEvents        *ebpf.Map `ebpf:"flow_events"`
-	FlowLimits        *ebpf.Map `ebpf:"flow_limits"`
-	FlowTable         *ebpf.Map `ebpf:"flow_table"`
-	Flows             *ebpf.Map `ebpf:"flows"`
-	FormerIdentities  *ebpf.Map `ebpf:"former_identities"`
-	Fragmented        *ebpf.Map `ebpf:"fragmented"`
-	Frontends         *ebpf.Map `ebpf:"frontends"`
-	GatewayIps        *ebpf.Map `ebpf:"gateway_ips"`
-	GatewayListeners  *ebpf.Map `ebpf:"gateway_listeners"`
-	GatewayPortsSlot  *ebpf.Map `ebpf:"gateway_ports_slot"`
-	Intercepts        *ebpf.Map `ebpf:"intercepts"`
-	L7Addresses       *ebpf.Map `ebpf:"l7_addresses"`
-	L7Listeners       *ebpf.Map `ebpf:"l7_listeners"`
-	Learned           *ebpf.Map `ebpf:"learned"`
-	MoverProgram      *ebpf.Map `ebpf:"mover_program"`
-	Nat               *ebpf.Map `ebpf:"nat"`
-	NativePaths       *ebpf.Map `ebpf:"native_paths"`
-	NativeSources     *ebpf.Map `ebpf:"native_sources"`
-	NodeActivity      *ebpf.Map `ebpf:"node_activity"`
-	Nodes             *ebpf.Map `ebpf:"nodes"`
-	Origins           *ebpf.Map `ebpf:"origins"`
-	OutsideFrontends  *ebpf.Map `ebpf:"outside_frontends"`
-	OwnAddresses      *ebpf.Map `ebpf:"own_addresses"`
-	ParkedPackets     *ebpf.Map `ebpf:"parked_packets"`
-	PeerExportsSlot   *ebpf.Map `ebpf:"peer_exports_slot"`
-	PeerScopes        *ebpf.Map `ebpf:"peer_scopes"`
-	PolicyPrograms    *ebpf.Map `ebpf:"policy_programs"`
-	Scratch           *ebpf.Map `ebpf:"scratch"`
-	SentPackets       *ebpf.Map `ebpf:"sent_packets"`
-	Services          *ebpf.Map `ebpf:"services"`
-	Sightings         *ebpf.Map `ebpf:"sightings"`
-	Slots             *ebpf.Map `ebpf:"slots"`
-	SocketBackends    *ebpf.Map `ebpf:"socket_backends"`
-	TcpPeers          *ebpf.Map `ebpf:"tcp_peers"`
-	Translations      *ebpf.Map `ebpf:"translations"`
-	UdpPeers          *ebpf.Map `ebpf:"udp_peers"`
-	UdpShares         *ebpf.Map `ebpf:"udp_shares"`
-	UnderlayFragments *ebpf.Map `ebpf:"underlay_fragments"`
 }
 
 func (m *interceptMaps) Close() error {
-	return _InterceptClose(
-		m.Addresses,
-		m.AliasRanges,
-		m.Aliases,
-		m.Attempts,
-		m.Backends,
-		m.BalancerProgram,
-		m.ConnHolders,
-		m.ConnLedgers,
-		m.ConnMoreNat,
-		m.ConnRejections,
-		m.ConnSettings,
-		m.Drops,
-		m.DualPeersSlot,
-		m.EchoAnswers,
-		m.Endpoints,
-		m.FlowCounters,
-		m.FlowDatagrams,
-		m.FlowEvents,
-		m.FlowLimits,
-		m.FlowTable,
-		m.Flows,
-		m.FormerIdentities,
-		m.Fragmented,
-		m.Frontends,
-		m.GatewayIps,
-		m.GatewayListeners,
-		m.GatewayPortsSlot,
-		m.Intercepts,
-		m.L7Addresses,
-		m.L7Listeners,
-		m.Learned,
-		m.MoverProgram,
-		m.Nat,
-		m.NativePaths,
-		m.NativeSources,
-		m.NodeActivity,
-		m.Nodes,
-		m.Origins,
-		m.OutsideFrontends,
-		m.OwnAddresses,
-		m.ParkedPackets,
-		m.PeerExportsSlot,
-		m.PeerScopes,
-		m.PolicyPrograms,
-		m.Scratch,
-		m.SentPackets,
-		m.Services,
-		m.Sightings,
-		m.Slots,
-		m.SocketBackends,
-		m.TcpPeers,
-		m.Translations,
-		m.UdpPeers,
-		m.UdpShares,
-		m.UnderlayFragments,
-	)
+	return _InterceptClose()
 }
 
 // interceptVariables contains all global variables after they have been loaded into the kernel.
 //
 // It can be passed to loadInterceptObjects or ebpf.CollectionSpec.LoadAndAssign.
 type interceptVariables struct {
-	BesideCilium      *ebpf.Variable `ebpf:"beside_cilium"`
-	ChainedCluster    *ebpf.Variable `ebpf:"chained_cluster"`
-	ConnNumbers       *ebpf.Variable `ebpf:"conn_numbers"`
-	DualPeersTypes    *ebpf.Variable `ebpf:"dual_peers_types"`
-	EncryptsPods      *ebpf.Variable `ebpf:"encrypts_pods"`
-	FlowsEnabled      *ebpf.Variable `ebpf:"flows_enabled"`
-	GatewayPortsTypes *ebpf.Variable `ebpf:"gateway_ports_types"`
-	GatewayUid        *ebpf.Variable `ebpf:"gateway_uid"`
-	LazyIndex         *ebpf.Variable `ebpf:"lazy_index"`
-	NativeIfindex     *ebpf.Variable `ebpf:"native_ifindex"`
-	NodeAddress       *ebpf.Variable `ebpf:"node_address"`
-	NodeNamespace     *ebpf.Variable `ebpf:"node_namespace"`
-	NodeOther         *ebpf.Variable `ebpf:"node_other"`
-	NumberedCluster   *ebpf.Variable `ebpf:"numbered_cluster"`
-	OwnCluster        *ebpf.Variable `ebpf:"own_cluster"`
-	PeerExportsTypes  *ebpf.Variable `ebpf:"peer_exports_types"`
-	PodSideAddress    *ebpf.Variable `ebpf:"pod_side_address"`
-	PodSideOther      *ebpf.Variable `ebpf:"pod_side_other"`
-	ScratchKeys       *ebpf.Variable `ebpf:"scratch_keys"`
-	TunnelIfindex     *ebpf.Variable `ebpf:"tunnel_ifindex"`
-	UnderlayIfindex   *ebpf.Variable `ebpf:"underlay_ifindex"`
-	VxlanPort         *ebpf.Variable `ebpf:"vxlan_port"`
 }
 
 // interceptPrograms contains all programs after they have been loaded into the kernel.

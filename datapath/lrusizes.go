@@ -65,7 +65,7 @@ func sizeLRUs(spec *ebpf.CollectionSpec, cpus int) {
 				m.MaxEntries = uint32(perList * max(lists, cpus))
 				m.Flags |= unix.BPF_F_NO_COMMON_LRU
 			}
-		case outsideMapFragmented, underlayMapRefused, bpfMapFlowTable, bpfMapFlowDatagrams, bpfMapAttempts,
+		case bpfMapFragmented, underlayMapRefused, bpfMapFlowTable, bpfMapFlowDatagrams, bpfMapAttempts,
 			bpfMapLeftNeighbors, bpfMapOrigins:
 			m.MaxEntries = lruSize(m.MaxEntries, cpus)
 		}

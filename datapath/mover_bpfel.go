@@ -16,88 +16,7 @@ import (
 //
 // Used for safe lookups in a Collection or CollectionSpec.
 const (
-	moverMapAddresses         = "addresses"
-	moverMapAliasRanges       = "alias_ranges"
-	moverMapAliases           = "aliases"
-	moverMapAttempts          = "attempts"
-	moverMapBackends          = "backends"
-	moverMapClusterSlotsSlot  = "cluster_slots_slot"
-	moverMapConnHolders       = "conn_holders"
-	moverMapConnLedgers       = "conn_ledgers"
-	moverMapConnMoreNat       = "conn_more_nat"
-	moverMapConnRejections    = "conn_rejections"
-	moverMapConnSettings      = "conn_settings"
-	moverMapDrops             = "drops"
-	moverMapDualPeersSlot     = "dual_peers_slot"
-	moverMapEchoAnswers       = "echo_answers"
-	moverMapEndpoints         = "endpoints"
-	moverMapFlowCounters      = "flow_counters"
-	moverMapFlowDatagrams     = "flow_datagrams"
-	moverMapFlowEvents        = "flow_events"
-	moverMapFlowLimits        = "flow_limits"
-	moverMapFlowTable         = "flow_table"
-	moverMapFormerIdentities  = "former_identities"
-	moverMapFragmented        = "fragmented"
-	moverMapFrontends         = "frontends"
-	moverMapGatewayAnnounced  = "gateway_announced"
-	moverMapGatewayIps        = "gateway_ips"
-	moverMapGatewayListeners  = "gateway_listeners"
-	moverMapGatewayPortsSlot  = "gateway_ports_slot"
-	moverMapHandoverStage     = "handover_stage"
-	moverMapHiddenSockets     = "hidden_sockets"
-	moverMapL7Addresses       = "l7_addresses"
-	moverMapL7Listeners       = "l7_listeners"
-	moverMapL7Targets         = "l7_targets"
-	moverMapLearned           = "learned"
-	moverMapLeftNeighbors     = "left_neighbors"
-	moverMapMaglev            = "maglev"
-	moverMapMoveCounts        = "move_counts"
-	moverMapMoverProgram      = "mover_program"
-	moverMapNat               = "nat"
-	moverMapNodeActivity      = "node_activity"
-	moverMapNodes             = "nodes"
-	moverMapOrigins           = "origins"
-	moverMapOutsideFrontends  = "outside_frontends"
-	moverMapOwnAddresses      = "own_addresses"
-	moverMapPeerExportsSlot   = "peer_exports_slot"
-	moverMapPeerScopes        = "peer_scopes"
-	moverMapPodLinks          = "pod_links"
-	moverMapPolicySockets     = "policy_sockets"
-	moverMapScratch           = "scratch"
-	moverMapServices          = "services"
-	moverMapSessionsSlot      = "sessions_slot"
-	moverMapSlots             = "slots"
-	moverMapSources           = "sources"
-	moverMapSplits            = "splits"
-	moverMapTcpPeers          = "tcp_peers"
-	moverMapTranslations      = "translations"
-	moverMapUdpPeers          = "udp_peers"
-	moverMapUdpShares         = "udp_shares"
-	moverMapUnderlayFragments = "underlay_fragments"
-	moverProgMoveAttempt      = "move_attempt"
-	moverVarBesideCilium      = "beside_cilium"
-	moverVarChainedCluster    = "chained_cluster"
-	moverVarClusterSlotsTypes = "cluster_slots_types"
-	moverVarConnNumbers       = "conn_numbers"
-	moverVarDualPeersTypes    = "dual_peers_types"
-	moverVarFlowsEnabled      = "flows_enabled"
-	moverVarGatewayPortsTypes = "gateway_ports_types"
-	moverVarGatewayUid        = "gateway_uid"
-	moverVarHandover          = "handover"
-	moverVarJiffiesPerSecond  = "jiffies_per_second"
-	moverVarLazyIndex         = "lazy_index"
-	moverVarNodeAddress       = "node_address"
-	moverVarNodeNamespace     = "node_namespace"
-	moverVarNodeOther         = "node_other"
-	moverVarNumberedCluster   = "numbered_cluster"
-	moverVarOwnCluster        = "own_cluster"
-	moverVarPeerExportsTypes  = "peer_exports_types"
-	moverVarPodSideAddress    = "pod_side_address"
-	moverVarPodSideOther      = "pod_side_other"
-	moverVarScratchKeys       = "scratch_keys"
-	moverVarSessionsTypes     = "sessions_types"
-	moverVarTunnelIfindex     = "tunnel_ifindex"
-	moverVarVxlanPort         = "vxlan_port"
+	moverProgMoveAttempt = "move_attempt"
 )
 
 // loadMover returns the embedded CollectionSpec for mover.
@@ -149,93 +68,12 @@ type moverProgramSpecs struct {
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type moverMapSpecs struct {
-	Addresses         *ebpf.MapSpec `ebpf:"addresses"`
-	AliasRanges       *ebpf.MapSpec `ebpf:"alias_ranges"`
-	Aliases           *ebpf.MapSpec `ebpf:"aliases"`
-	Attempts          *ebpf.MapSpec `ebpf:"attempts"`
-	Backends          *ebpf.MapSpec `ebpf:"backends"`
-	ClusterSlotsSlot  *ebpf.MapSpec `ebpf:"cluster_slots_slot"`
-	ConnHolders       *ebpf.MapSpec `ebpf:"conn_holders"`
-	ConnLedgers       *ebpf.MapSpec `ebpf:"conn_ledgers"`
-	ConnMoreNat       *ebpf.MapSpec `ebpf:"conn_more_nat"`
-	ConnRejections    *ebpf.MapSpec `ebpf:"conn_rejections"`
-	ConnSettings      *ebpf.MapSpec `ebpf:"conn_settings"`
-	Drops             *ebpf.MapSpec `ebpf:"drops"`
-	DualPeersSlot     *ebpf.MapSpec `ebpf:"dual_peers_slot"`
-	EchoAnswers       *ebpf.MapSpec `ebpf:"echo_answers"`
-	Endpoints         *ebpf.MapSpec `ebpf:"endpoints"`
-	FlowCounters      *ebpf.MapSpec `ebpf:"flow_counters"`
-	FlowDatagrams     *ebpf.MapSpec `ebpf:"flow_datagrams"`
-	FlowEvents        *ebpf.MapSpec `ebpf:"flow_events"`
-	FlowLimits        *ebpf.MapSpec `ebpf:"flow_limits"`
-	FlowTable         *ebpf.MapSpec `ebpf:"flow_table"`
-	FormerIdentities  *ebpf.MapSpec `ebpf:"former_identities"`
-	Fragmented        *ebpf.MapSpec `ebpf:"fragmented"`
-	Frontends         *ebpf.MapSpec `ebpf:"frontends"`
-	GatewayAnnounced  *ebpf.MapSpec `ebpf:"gateway_announced"`
-	GatewayIps        *ebpf.MapSpec `ebpf:"gateway_ips"`
-	GatewayListeners  *ebpf.MapSpec `ebpf:"gateway_listeners"`
-	GatewayPortsSlot  *ebpf.MapSpec `ebpf:"gateway_ports_slot"`
-	HandoverStage     *ebpf.MapSpec `ebpf:"handover_stage"`
-	HiddenSockets     *ebpf.MapSpec `ebpf:"hidden_sockets"`
-	L7Addresses       *ebpf.MapSpec `ebpf:"l7_addresses"`
-	L7Listeners       *ebpf.MapSpec `ebpf:"l7_listeners"`
-	L7Targets         *ebpf.MapSpec `ebpf:"l7_targets"`
-	Learned           *ebpf.MapSpec `ebpf:"learned"`
-	LeftNeighbors     *ebpf.MapSpec `ebpf:"left_neighbors"`
-	Maglev            *ebpf.MapSpec `ebpf:"maglev"`
-	MoveCounts        *ebpf.MapSpec `ebpf:"move_counts"`
-	MoverProgram      *ebpf.MapSpec `ebpf:"mover_program"`
-	Nat               *ebpf.MapSpec `ebpf:"nat"`
-	NodeActivity      *ebpf.MapSpec `ebpf:"node_activity"`
-	Nodes             *ebpf.MapSpec `ebpf:"nodes"`
-	Origins           *ebpf.MapSpec `ebpf:"origins"`
-	OutsideFrontends  *ebpf.MapSpec `ebpf:"outside_frontends"`
-	OwnAddresses      *ebpf.MapSpec `ebpf:"own_addresses"`
-	PeerExportsSlot   *ebpf.MapSpec `ebpf:"peer_exports_slot"`
-	PeerScopes        *ebpf.MapSpec `ebpf:"peer_scopes"`
-	PodLinks          *ebpf.MapSpec `ebpf:"pod_links"`
-	PolicySockets     *ebpf.MapSpec `ebpf:"policy_sockets"`
-	Scratch           *ebpf.MapSpec `ebpf:"scratch"`
-	Services          *ebpf.MapSpec `ebpf:"services"`
-	SessionsSlot      *ebpf.MapSpec `ebpf:"sessions_slot"`
-	Slots             *ebpf.MapSpec `ebpf:"slots"`
-	Sources           *ebpf.MapSpec `ebpf:"sources"`
-	Splits            *ebpf.MapSpec `ebpf:"splits"`
-	TcpPeers          *ebpf.MapSpec `ebpf:"tcp_peers"`
-	Translations      *ebpf.MapSpec `ebpf:"translations"`
-	UdpPeers          *ebpf.MapSpec `ebpf:"udp_peers"`
-	UdpShares         *ebpf.MapSpec `ebpf:"udp_shares"`
-	UnderlayFragments *ebpf.MapSpec `ebpf:"underlay_fragments"`
 }
 
 // moverVariableSpecs contains global variables before they are loaded into the kernel.
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type moverVariableSpecs struct {
-	BesideCilium      *ebpf.VariableSpec `ebpf:"beside_cilium"`
-	ChainedCluster    *ebpf.VariableSpec `ebpf:"chained_cluster"`
-	ClusterSlotsTypes *ebpf.VariableSpec `ebpf:"cluster_slots_types"`
-	ConnNumbers       *ebpf.VariableSpec `ebpf:"conn_numbers"`
-	DualPeersTypes    *ebpf.VariableSpec `ebpf:"dual_peers_types"`
-	FlowsEnabled      *ebpf.VariableSpec `ebpf:"flows_enabled"`
-	GatewayPortsTypes *ebpf.VariableSpec `ebpf:"gateway_ports_types"`
-	GatewayUid        *ebpf.VariableSpec `ebpf:"gateway_uid"`
-	Handover          *ebpf.VariableSpec `ebpf:"handover"`
-	JiffiesPerSecond  *ebpf.VariableSpec `ebpf:"jiffies_per_second"`
-	LazyIndex         *ebpf.VariableSpec `ebpf:"lazy_index"`
-	NodeAddress       *ebpf.VariableSpec `ebpf:"node_address"`
-	NodeNamespace     *ebpf.VariableSpec `ebpf:"node_namespace"`
-	NodeOther         *ebpf.VariableSpec `ebpf:"node_other"`
-	NumberedCluster   *ebpf.VariableSpec `ebpf:"numbered_cluster"`
-	OwnCluster        *ebpf.VariableSpec `ebpf:"own_cluster"`
-	PeerExportsTypes  *ebpf.VariableSpec `ebpf:"peer_exports_types"`
-	PodSideAddress    *ebpf.VariableSpec `ebpf:"pod_side_address"`
-	PodSideOther      *ebpf.VariableSpec `ebpf:"pod_side_other"`
-	ScratchKeys       *ebpf.VariableSpec `ebpf:"scratch_keys"`
-	SessionsTypes     *ebpf.VariableSpec `ebpf:"sessions_types"`
-	TunnelIfindex     *ebpf.VariableSpec `ebpf:"tunnel_ifindex"`
-	VxlanPort         *ebpf.VariableSpec `ebpf:"vxlan_port"`
 }
 
 // moverObjects contains all objects after they have been loaded into the kernel.
@@ -258,156 +96,16 @@ func (o *moverObjects) Close() error {
 //
 // It can be passed to loadMoverObjects or ebpf.CollectionSpec.LoadAndAssign.
 type moverMaps struct {
-	Addresses         *ebpf.Map `ebpf:"addresses"`
-	AliasRanges       *ebpf.Map `ebpf:"alias_ranges"`
-	Aliases           *ebpf.Map `ebpf:"aliases"`
-	Attempts          *ebpf.Map `ebpf:"attempts"`
-	Backends          *ebpf.Map `ebpf:"backends"`
-	ClusterSlotsSlot  *ebpf.Map `ebpf:"cluster_slots_slot"`
-	ConnHolders       *ebpf.Map `ebpf:"conn_holders"`
-	ConnLedgers       *ebpf.Map `ebpf:"conn_ledgers"`
-	ConnMoreNat       *ebpf.Map `ebpf:"conn_more_nat"`
-	ConnRejections    *ebpf.Map `ebpf:"conn_rejections"`
-	ConnSettings      *ebpf.Map `ebpf:"conn_settings"`
-	Drops             *ebpf.Map `ebpf:"drops"`
-	DualPeersSlot     *ebpf.Map `ebpf:"dual_peers_slot"`
-	EchoAnswers       *ebpf.Map `ebpf:"echo_answers"`
-	Endpoints         *ebpf.Map `ebpf:"endpoints"`
-	FlowCounters      *ebpf.Map `ebpf:"flow_counters"`
-	FlowDatagrams     *ebpf.Map `ebpf:"flow_datagrams"`
-	FlowEvents        *ebpf.Map `ebpf:"flow_events"`
-	FlowLimits        *ebpf.Map `ebpf:"flow_limits"`
-	FlowTable         *ebpf.Map `ebpf:"flow_table"`
-	FormerIdentities  *ebpf.Map `ebpf:"former_identities"`
-	Fragmented        *ebpf.Map `ebpf:"fragmented"`
-	Frontends         *ebpf.Map `ebpf:"frontends"`
-	GatewayAnnounced  *ebpf.Map `ebpf:"gateway_announced"`
-	GatewayIps        *ebpf.Map `ebpf:"gateway_ips"`
-	GatewayListeners  *ebpf.Map `ebpf:"gateway_listeners"`
-	GatewayPortsSlot  *ebpf.Map `ebpf:"gateway_ports_slot"`
-	HandoverStage     *ebpf.Map `ebpf:"handover_stage"`
-	HiddenSockets     *ebpf.Map `ebpf:"hidden_sockets"`
-	L7Addresses       *ebpf.Map `ebpf:"l7_addresses"`
-	L7Listeners       *ebpf.Map `ebpf:"l7_listeners"`
-	L7Targets         *ebpf.Map `ebpf:"l7_targets"`
-	Learned           *ebpf.Map `ebpf:"learned"`
-	LeftNeighbors     *ebpf.Map `ebpf:"left_neighbors"`
-	Maglev            *ebpf.Map `ebpf:"maglev"`
-	MoveCounts        *ebpf.Map `ebpf:"move_counts"`
-	MoverProgram      *ebpf.Map `ebpf:"mover_program"`
-	Nat               *ebpf.Map `ebpf:"nat"`
-	NodeActivity      *ebpf.Map `ebpf:"node_activity"`
-	Nodes             *ebpf.Map `ebpf:"nodes"`
-	Origins           *ebpf.Map `ebpf:"origins"`
-	OutsideFrontends  *ebpf.Map `ebpf:"outside_frontends"`
-	OwnAddresses      *ebpf.Map `ebpf:"own_addresses"`
-	PeerExportsSlot   *ebpf.Map `ebpf:"peer_exports_slot"`
-	PeerScopes        *ebpf.Map `ebpf:"peer_scopes"`
-	PodLinks          *ebpf.Map `ebpf:"pod_links"`
-	PolicySockets     *ebpf.Map `ebpf:"policy_sockets"`
-	Scratch           *ebpf.Map `ebpf:"scratch"`
-	Services          *ebpf.Map `ebpf:"services"`
-	SessionsSlot      *ebpf.Map `ebpf:"sessions_slot"`
-	Slots             *ebpf.Map `ebpf:"slots"`
-	Sources           *ebpf.Map `ebpf:"sources"`
-	Splits            *ebpf.Map `ebpf:"splits"`
-	TcpPeers          *ebpf.Map `ebpf:"tcp_peers"`
-	Translations      *ebpf.Map `ebpf:"translations"`
-	UdpPeers          *ebpf.Map `ebpf:"udp_peers"`
-	UdpShares         *ebpf.Map `ebpf:"udp_shares"`
-	UnderlayFragments *ebpf.Map `ebpf:"underlay_fragments"`
 }
 
 func (m *moverMaps) Close() error {
-	return _MoverClose(
-		m.Addresses,
-		m.AliasRanges,
-		m.Aliases,
-		m.Attempts,
-		m.Backends,
-		m.ClusterSlotsSlot,
-		m.ConnHolders,
-		m.ConnLedgers,
-		m.ConnMoreNat,
-		m.ConnRejections,
-		m.ConnSettings,
-		m.Drops,
-		m.DualPeersSlot,
-		m.EchoAnswers,
-		m.Endpoints,
-		m.FlowCounters,
-		m.FlowDatagrams,
-		m.FlowEvents,
-		m.FlowLimits,
-		m.FlowTable,
-		m.FormerIdentities,
-		m.Fragmented,
-		m.Frontends,
-		m.GatewayAnnounced,
-		m.GatewayIps,
-		m.GatewayListeners,
-		m.GatewayPortsSlot,
-		m.HandoverStage,
-		m.HiddenSockets,
-		m.L7Addresses,
-		m.L7Listeners,
-		m.L7Targets,
-		m.Learned,
-		m.LeftNeighbors,
-		m.Maglev,
-		m.MoveCounts,
-		m.MoverProgram,
-		m.Nat,
-		m.NodeActivity,
-		m.Nodes,
-		m.Origins,
-		m.OutsideFrontends,
-		m.OwnAddresses,
-		m.PeerExportsSlot,
-		m.PeerScopes,
-		m.PodLinks,
-		m.PolicySockets,
-		m.Scratch,
-		m.Services,
-		m.SessionsSlot,
-		m.Slots,
-		m.Sources,
-		m.Splits,
-		m.TcpPeers,
-		m.Translations,
-		m.UdpPeers,
-		m.UdpShares,
-		m.UnderlayFragments,
-	)
+	return _MoverClose()
 }
 
 // moverVariables contains all global variables after they have been loaded into the kernel.
 //
 // It can be passed to loadMoverObjects or ebpf.CollectionSpec.LoadAndAssign.
 type moverVariables struct {
-	BesideCilium      *ebpf.Variable `ebpf:"beside_cilium"`
-	ChainedCluster    *ebpf.Variable `ebpf:"chained_cluster"`
-	ClusterSlotsTypes *ebpf.Variable `ebpf:"cluster_slots_types"`
-	ConnNumbers       *ebpf.Variable `ebpf:"conn_numbers"`
-	DualPeersTypes    *ebpf.Variable `ebpf:"dual_peers_types"`
-	FlowsEnabled      *ebpf.Variable `ebpf:"flows_enabled"`
-	GatewayPortsTypes *ebpf.Variable `ebpf:"gateway_ports_types"`
-	GatewayUid        *ebpf.Variable `ebpf:"gateway_uid"`
-	Handover          *ebpf.Variable `ebpf:"handover"`
-	JiffiesPerSecond  *ebpf.Variable `ebpf:"jiffies_per_second"`
-	LazyIndex         *ebpf.Variable `ebpf:"lazy_index"`
-	NodeAddress       *ebpf.Variable `ebpf:"node_address"`
-	NodeNamespace     *ebpf.Variable `ebpf:"node_namespace"`
-	NodeOther         *ebpf.Variable `ebpf:"node_other"`
-	NumberedCluster   *ebpf.Variable `ebpf:"numbered_cluster"`
-	OwnCluster        *ebpf.Variable `ebpf:"own_cluster"`
-	PeerExportsTypes  *ebpf.Variable `ebpf:"peer_exports_types"`
-	PodSideAddress    *ebpf.Variable `ebpf:"pod_side_address"`
-	PodSideOther      *ebpf.Variable `ebpf:"pod_side_other"`
-	ScratchKeys       *ebpf.Variable `ebpf:"scratch_keys"`
-	SessionsTypes     *ebpf.Variable `ebpf:"sessions_types"`
-	TunnelIfindex     *ebpf.Variable `ebpf:"tunnel_ifindex"`
-	VxlanPort         *ebpf.Variable `ebpf:"vxlan_port"`
 }
 
 // moverPrograms contains all programs after they have been loaded into the kernel.

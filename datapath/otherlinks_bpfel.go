@@ -16,94 +16,12 @@ import (
 //
 // Used for safe lookups in a Collection or CollectionSpec.
 const (
-	otherLinksMapAddresses         = "addresses"
-	otherLinksMapAliasRanges       = "alias_ranges"
-	otherLinksMapAliases           = "aliases"
-	otherLinksMapAttempts          = "attempts"
-	otherLinksMapBackends          = "backends"
-	otherLinksMapBalancerProgram   = "balancer_program"
-	otherLinksMapClusterSlotsSlot  = "cluster_slots_slot"
-	otherLinksMapConnHolders       = "conn_holders"
-	otherLinksMapConnLedgers       = "conn_ledgers"
-	otherLinksMapConnMoreNat       = "conn_more_nat"
-	otherLinksMapConnRejections    = "conn_rejections"
-	otherLinksMapConnSettings      = "conn_settings"
-	otherLinksMapDrops             = "drops"
-	otherLinksMapDualPeersSlot     = "dual_peers_slot"
-	otherLinksMapEchoAnswers       = "echo_answers"
-	otherLinksMapEndpoints         = "endpoints"
-	otherLinksMapFlowCounters      = "flow_counters"
-	otherLinksMapFlowDatagrams     = "flow_datagrams"
-	otherLinksMapFlowEvents        = "flow_events"
-	otherLinksMapFlowLimits        = "flow_limits"
-	otherLinksMapFlowTable         = "flow_table"
-	otherLinksMapFragmented        = "fragmented"
-	otherLinksMapFrontends         = "frontends"
-	otherLinksMapGatewayIps        = "gateway_ips"
-	otherLinksMapGatewayListeners  = "gateway_listeners"
-	otherLinksMapGatewayPortsSlot  = "gateway_ports_slot"
-	otherLinksMapGuardContacts     = "guard_contacts"
-	otherLinksMapHandoverStage     = "handover_stage"
-	otherLinksMapHiddenSockets     = "hidden_sockets"
-	otherLinksMapHostGuard         = "host_guard"
-	otherLinksMapIntercepts        = "intercepts"
-	otherLinksMapL7Addresses       = "l7_addresses"
-	otherLinksMapL7Listeners       = "l7_listeners"
-	otherLinksMapL7Targets         = "l7_targets"
-	otherLinksMapLearned           = "learned"
-	otherLinksMapMaglev            = "maglev"
-	otherLinksMapMoverProgram      = "mover_program"
-	otherLinksMapNat               = "nat"
-	otherLinksMapNodes             = "nodes"
-	otherLinksMapOrigins           = "origins"
-	otherLinksMapOutsideFrontends  = "outside_frontends"
-	otherLinksMapOwnAddresses      = "own_addresses"
-	otherLinksMapPeerExportsSlot   = "peer_exports_slot"
-	otherLinksMapPeerScopes        = "peer_scopes"
-	otherLinksMapPodLinks          = "pod_links"
-	otherLinksMapPolicyPrograms    = "policy_programs"
-	otherLinksMapPolicySockets     = "policy_sockets"
-	otherLinksMapScratch           = "scratch"
-	otherLinksMapSentPackets       = "sent_packets"
-	otherLinksMapServices          = "services"
-	otherLinksMapSessionsSlot      = "sessions_slot"
-	otherLinksMapSlots             = "slots"
-	otherLinksMapSources           = "sources"
-	otherLinksMapSplits            = "splits"
-	otherLinksMapTcpPeers          = "tcp_peers"
-	otherLinksMapTranslations      = "translations"
-	otherLinksMapUdpPeers          = "udp_peers"
-	otherLinksMapUdpShares         = "udp_shares"
-	otherLinksMapUnderlayFragments = "underlay_fragments"
-	otherLinksProgFromLink         = "from_link"
-	otherLinksProgFromLinkL3       = "from_link_l3"
-	otherLinksProgFromPlainLink    = "from_plain_link"
-	otherLinksProgToLink           = "to_link"
-	otherLinksProgToLinkL3         = "to_link_l3"
-	otherLinksProgToPlainLink      = "to_plain_link"
-	otherLinksVarBesideCilium      = "beside_cilium"
-	otherLinksVarChainedCluster    = "chained_cluster"
-	otherLinksVarClusterSlotsTypes = "cluster_slots_types"
-	otherLinksVarConnNumbers       = "conn_numbers"
-	otherLinksVarDualPeersTypes    = "dual_peers_types"
-	otherLinksVarFlowsEnabled      = "flows_enabled"
-	otherLinksVarGatewayPortsTypes = "gateway_ports_types"
-	otherLinksVarGatewayUid        = "gateway_uid"
-	otherLinksVarGuardedHost       = "guarded_host"
-	otherLinksVarHandover          = "handover"
-	otherLinksVarLazyIndex         = "lazy_index"
-	otherLinksVarNodeAddress       = "node_address"
-	otherLinksVarNodeNamespace     = "node_namespace"
-	otherLinksVarNodeOther         = "node_other"
-	otherLinksVarNumberedCluster   = "numbered_cluster"
-	otherLinksVarOwnCluster        = "own_cluster"
-	otherLinksVarPeerExportsTypes  = "peer_exports_types"
-	otherLinksVarPodSideAddress    = "pod_side_address"
-	otherLinksVarPodSideOther      = "pod_side_other"
-	otherLinksVarScratchKeys       = "scratch_keys"
-	otherLinksVarSessionsTypes     = "sessions_types"
-	otherLinksVarTunnelIfindex     = "tunnel_ifindex"
-	otherLinksVarVxlanPort         = "vxlan_port"
+	otherLinksProgFromLink      = "from_link"
+	otherLinksProgFromLinkL3    = "from_link_l3"
+	otherLinksProgFromPlainLink = "from_plain_link"
+	otherLinksProgToLink        = "to_link"
+	otherLinksProgToLinkL3      = "to_link_l3"
+	otherLinksProgToPlainLink   = "to_plain_link"
 )
 
 // loadOtherLinks returns the embedded CollectionSpec for otherLinks.
@@ -160,94 +78,12 @@ type otherLinksProgramSpecs struct {
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type otherLinksMapSpecs struct {
-	Addresses         *ebpf.MapSpec `ebpf:"addresses"`
-	AliasRanges       *ebpf.MapSpec `ebpf:"alias_ranges"`
-	Aliases           *ebpf.MapSpec `ebpf:"aliases"`
-	Attempts          *ebpf.MapSpec `ebpf:"attempts"`
-	Backends          *ebpf.MapSpec `ebpf:"backends"`
-	BalancerProgram   *ebpf.MapSpec `ebpf:"balancer_program"`
-	ClusterSlotsSlot  *ebpf.MapSpec `ebpf:"cluster_slots_slot"`
-	ConnHolders       *ebpf.MapSpec `ebpf:"conn_holders"`
-	ConnLedgers       *ebpf.MapSpec `ebpf:"conn_ledgers"`
-	ConnMoreNat       *ebpf.MapSpec `ebpf:"conn_more_nat"`
-	ConnRejections    *ebpf.MapSpec `ebpf:"conn_rejections"`
-	ConnSettings      *ebpf.MapSpec `ebpf:"conn_settings"`
-	Drops             *ebpf.MapSpec `ebpf:"drops"`
-	DualPeersSlot     *ebpf.MapSpec `ebpf:"dual_peers_slot"`
-	EchoAnswers       *ebpf.MapSpec `ebpf:"echo_answers"`
-	Endpoints         *ebpf.MapSpec `ebpf:"endpoints"`
-	FlowCounters      *ebpf.MapSpec `ebpf:"flow_counters"`
-	FlowDatagrams     *ebpf.MapSpec `ebpf:"flow_datagrams"`
-	FlowEvents        *ebpf.MapSpec `ebpf:"flow_events"`
-	FlowLimits        *ebpf.MapSpec `ebpf:"flow_limits"`
-	FlowTable         *ebpf.MapSpec `ebpf:"flow_table"`
-	Fragmented        *ebpf.MapSpec `ebpf:"fragmented"`
-	Frontends         *ebpf.MapSpec `ebpf:"frontends"`
-	GatewayIps        *ebpf.MapSpec `ebpf:"gateway_ips"`
-	GatewayListeners  *ebpf.MapSpec `ebpf:"gateway_listeners"`
-	GatewayPortsSlot  *ebpf.MapSpec `ebpf:"gateway_ports_slot"`
-	GuardContacts     *ebpf.MapSpec `ebpf:"guard_contacts"`
-	HandoverStage     *ebpf.MapSpec `ebpf:"handover_stage"`
-	HiddenSockets     *ebpf.MapSpec `ebpf:"hidden_sockets"`
-	HostGuard         *ebpf.MapSpec `ebpf:"host_guard"`
-	Intercepts        *ebpf.MapSpec `ebpf:"intercepts"`
-	L7Addresses       *ebpf.MapSpec `ebpf:"l7_addresses"`
-	L7Listeners       *ebpf.MapSpec `ebpf:"l7_listeners"`
-	L7Targets         *ebpf.MapSpec `ebpf:"l7_targets"`
-	Learned           *ebpf.MapSpec `ebpf:"learned"`
-	Maglev            *ebpf.MapSpec `ebpf:"maglev"`
-	MoverProgram      *ebpf.MapSpec `ebpf:"mover_program"`
-	Nat               *ebpf.MapSpec `ebpf:"nat"`
-	Nodes             *ebpf.MapSpec `ebpf:"nodes"`
-	Origins           *ebpf.MapSpec `ebpf:"origins"`
-	OutsideFrontends  *ebpf.MapSpec `ebpf:"outside_frontends"`
-	OwnAddresses      *ebpf.MapSpec `ebpf:"own_addresses"`
-	PeerExportsSlot   *ebpf.MapSpec `ebpf:"peer_exports_slot"`
-	PeerScopes        *ebpf.MapSpec `ebpf:"peer_scopes"`
-	PodLinks          *ebpf.MapSpec `ebpf:"pod_links"`
-	PolicyPrograms    *ebpf.MapSpec `ebpf:"policy_programs"`
-	PolicySockets     *ebpf.MapSpec `ebpf:"policy_sockets"`
-	Scratch           *ebpf.MapSpec `ebpf:"scratch"`
-	SentPackets       *ebpf.MapSpec `ebpf:"sent_packets"`
-	Services          *ebpf.MapSpec `ebpf:"services"`
-	SessionsSlot      *ebpf.MapSpec `ebpf:"sessions_slot"`
-	Slots             *ebpf.MapSpec `ebpf:"slots"`
-	Sources           *ebpf.MapSpec `ebpf:"sources"`
-	Splits            *ebpf.MapSpec `ebpf:"splits"`
-	TcpPeers          *ebpf.MapSpec `ebpf:"tcp_peers"`
-	Translations      *ebpf.MapSpec `ebpf:"translations"`
-	UdpPeers          *ebpf.MapSpec `ebpf:"udp_peers"`
-	UdpShares         *ebpf.MapSpec `ebpf:"udp_shares"`
-	UnderlayFragments *ebpf.MapSpec `ebpf:"underlay_fragments"`
 }
 
 // otherLinksVariableSpecs contains global variables before they are loaded into the kernel.
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type otherLinksVariableSpecs struct {
-	BesideCilium      *ebpf.VariableSpec `ebpf:"beside_cilium"`
-	ChainedCluster    *ebpf.VariableSpec `ebpf:"chained_cluster"`
-	ClusterSlotsTypes *ebpf.VariableSpec `ebpf:"cluster_slots_types"`
-	ConnNumbers       *ebpf.VariableSpec `ebpf:"conn_numbers"`
-	DualPeersTypes    *ebpf.VariableSpec `ebpf:"dual_peers_types"`
-	FlowsEnabled      *ebpf.VariableSpec `ebpf:"flows_enabled"`
-	GatewayPortsTypes *ebpf.VariableSpec `ebpf:"gateway_ports_types"`
-	GatewayUid        *ebpf.VariableSpec `ebpf:"gateway_uid"`
-	GuardedHost       *ebpf.VariableSpec `ebpf:"guarded_host"`
-	Handover          *ebpf.VariableSpec `ebpf:"handover"`
-	LazyIndex         *ebpf.VariableSpec `ebpf:"lazy_index"`
-	NodeAddress       *ebpf.VariableSpec `ebpf:"node_address"`
-	NodeNamespace     *ebpf.VariableSpec `ebpf:"node_namespace"`
-	NodeOther         *ebpf.VariableSpec `ebpf:"node_other"`
-	NumberedCluster   *ebpf.VariableSpec `ebpf:"numbered_cluster"`
-	OwnCluster        *ebpf.VariableSpec `ebpf:"own_cluster"`
-	PeerExportsTypes  *ebpf.VariableSpec `ebpf:"peer_exports_types"`
-	PodSideAddress    *ebpf.VariableSpec `ebpf:"pod_side_address"`
-	PodSideOther      *ebpf.VariableSpec `ebpf:"pod_side_other"`
-	ScratchKeys       *ebpf.VariableSpec `ebpf:"scratch_keys"`
-	SessionsTypes     *ebpf.VariableSpec `ebpf:"sessions_types"`
-	TunnelIfindex     *ebpf.VariableSpec `ebpf:"tunnel_ifindex"`
-	VxlanPort         *ebpf.VariableSpec `ebpf:"vxlan_port"`
 }
 
 // otherLinksObjects contains all objects after they have been loaded into the kernel.
@@ -270,158 +106,16 @@ func (o *otherLinksObjects) Close() error {
 //
 // It can be passed to loadOtherLinksObjects or ebpf.CollectionSpec.LoadAndAssign.
 type otherLinksMaps struct {
-	Addresses         *ebpf.Map `ebpf:"addresses"`
-	AliasRanges       *ebpf.Map `ebpf:"alias_ranges"`
-	Aliases           *ebpf.Map `ebpf:"aliases"`
-	Attempts          *ebpf.Map `ebpf:"attempts"`
-	Backends          *ebpf.Map `ebpf:"backends"`
-	BalancerProgram   *ebpf.Map `ebpf:"balancer_program"`
-	ClusterSlotsSlot  *ebpf.Map `ebpf:"cluster_slots_slot"`
-	ConnHolders       *ebpf.Map `ebpf:"conn_holders"`
-	ConnLedgers       *ebpf.Map `ebpf:"conn_ledgers"`
-	ConnMoreNat       *ebpf.Map `ebpf:"conn_more_nat"`
-	ConnRejections    *ebpf.Map `ebpf:"conn_rejections"`
-	ConnSettings      *ebpf.Map `ebpf:"conn_settings"`
-	Drops             *ebpf.Map `ebpf:"drops"`
-	DualPeersSlot     *ebpf.Map `ebpf:"dual_peers_slot"`
-	EchoAnswers       *ebpf.Map `ebpf:"echo_answers"`
-	Endpoints         *ebpf.Map `ebpf:"endpoints"`
-	FlowCounters      *ebpf.Map `ebpf:"flow_counters"`
-	FlowDatagrams     *ebpf.Map `ebpf:"flow_datagrams"`
-	FlowEvents        *ebpf.Map `ebpf:"flow_events"`
-	FlowLimits        *ebpf.Map `ebpf:"flow_limits"`
-	FlowTable         *ebpf.Map `ebpf:"flow_table"`
-	Fragmented        *ebpf.Map `ebpf:"fragmented"`
-	Frontends         *ebpf.Map `ebpf:"frontends"`
-	GatewayIps        *ebpf.Map `ebpf:"gateway_ips"`
-	GatewayListeners  *ebpf.Map `ebpf:"gateway_listeners"`
-	GatewayPortsSlot  *ebpf.Map `ebpf:"gateway_ports_slot"`
-	GuardContacts     *ebpf.Map `ebpf:"guard_contacts"`
-	HandoverStage     *ebpf.Map `ebpf:"handover_stage"`
-	HiddenSockets     *ebpf.Map `ebpf:"hidden_sockets"`
-	HostGuard         *ebpf.Map `ebpf:"host_guard"`
-	Intercepts        *ebpf.Map `ebpf:"intercepts"`
-	L7Addresses       *ebpf.Map `ebpf:"l7_addresses"`
-	L7Listeners       *ebpf.Map `ebpf:"l7_listeners"`
-	L7Targets         *ebpf.Map `ebpf:"l7_targets"`
-	Learned           *ebpf.Map `ebpf:"learned"`
-	Maglev            *ebpf.Map `ebpf:"maglev"`
-	MoverProgram      *ebpf.Map `ebpf:"mover_program"`
-	Nat               *ebpf.Map `ebpf:"nat"`
-	Nodes             *ebpf.Map `ebpf:"nodes"`
-	Origins           *ebpf.Map `ebpf:"origins"`
-	OutsideFrontends  *ebpf.Map `ebpf:"outside_frontends"`
-	OwnAddresses      *ebpf.Map `ebpf:"own_addresses"`
-	PeerExportsSlot   *ebpf.Map `ebpf:"peer_exports_slot"`
-	PeerScopes        *ebpf.Map `ebpf:"peer_scopes"`
-	PodLinks          *ebpf.Map `ebpf:"pod_links"`
-	PolicyPrograms    *ebpf.Map `ebpf:"policy_programs"`
-	PolicySockets     *ebpf.Map `ebpf:"policy_sockets"`
-	Scratch           *ebpf.Map `ebpf:"scratch"`
-	SentPackets       *ebpf.Map `ebpf:"sent_packets"`
-	Services          *ebpf.Map `ebpf:"services"`
-	SessionsSlot      *ebpf.Map `ebpf:"sessions_slot"`
-	Slots             *ebpf.Map `ebpf:"slots"`
-	Sources           *ebpf.Map `ebpf:"sources"`
-	Splits            *ebpf.Map `ebpf:"splits"`
-	TcpPeers          *ebpf.Map `ebpf:"tcp_peers"`
-	Translations      *ebpf.Map `ebpf:"translations"`
-	UdpPeers          *ebpf.Map `ebpf:"udp_peers"`
-	UdpShares         *ebpf.Map `ebpf:"udp_shares"`
-	UnderlayFragments *ebpf.Map `ebpf:"underlay_fragments"`
 }
 
 func (m *otherLinksMaps) Close() error {
-	return _OtherLinksClose(
-		m.Addresses,
-		m.AliasRanges,
-		m.Aliases,
-		m.Attempts,
-		m.Backends,
-		m.BalancerProgram,
-		m.ClusterSlotsSlot,
-		m.ConnHolders,
-		m.ConnLedgers,
-		m.ConnMoreNat,
-		m.ConnRejections,
-		m.ConnSettings,
-		m.Drops,
-		m.DualPeersSlot,
-		m.EchoAnswers,
-		m.Endpoints,
-		m.FlowCounters,
-		m.FlowDatagrams,
-		m.FlowEvents,
-		m.FlowLimits,
-		m.FlowTable,
-		m.Fragmented,
-		m.Frontends,
-		m.GatewayIps,
-		m.GatewayListeners,
-		m.GatewayPortsSlot,
-		m.GuardContacts,
-		m.HandoverStage,
-		m.HiddenSockets,
-		m.HostGuard,
-		m.Intercepts,
-		m.L7Addresses,
-		m.L7Listeners,
-		m.L7Targets,
-		m.Learned,
-		m.Maglev,
-		m.MoverProgram,
-		m.Nat,
-		m.Nodes,
-		m.Origins,
-		m.OutsideFrontends,
-		m.OwnAddresses,
-		m.PeerExportsSlot,
-		m.PeerScopes,
-		m.PodLinks,
-		m.PolicyPrograms,
-		m.PolicySockets,
-		m.Scratch,
-		m.SentPackets,
-		m.Services,
-		m.SessionsSlot,
-		m.Slots,
-		m.Sources,
-		m.Splits,
-		m.TcpPeers,
-		m.Translations,
-		m.UdpPeers,
-		m.UdpShares,
-		m.UnderlayFragments,
-	)
+	return _OtherLinksClose()
 }
 
 // otherLinksVariables contains all global variables after they have been loaded into the kernel.
 //
 // It can be passed to loadOtherLinksObjects or ebpf.CollectionSpec.LoadAndAssign.
 type otherLinksVariables struct {
-	BesideCilium      *ebpf.Variable `ebpf:"beside_cilium"`
-	ChainedCluster    *ebpf.Variable `ebpf:"chained_cluster"`
-	ClusterSlotsTypes *ebpf.Variable `ebpf:"cluster_slots_types"`
-	ConnNumbers       *ebpf.Variable `ebpf:"conn_numbers"`
-	DualPeersTypes    *ebpf.Variable `ebpf:"dual_peers_types"`
-	FlowsEnabled      *ebpf.Variable `ebpf:"flows_enabled"`
-	GatewayPortsTypes *ebpf.Variable `ebpf:"gateway_ports_types"`
-	GatewayUid        *ebpf.Variable `ebpf:"gateway_uid"`
-	GuardedHost       *ebpf.Variable `ebpf:"guarded_host"`
-	Handover          *ebpf.Variable `ebpf:"handover"`
-	LazyIndex         *ebpf.Variable `ebpf:"lazy_index"`
-	NodeAddress       *ebpf.Variable `ebpf:"node_address"`
-	NodeNamespace     *ebpf.Variable `ebpf:"node_namespace"`
-	NodeOther         *ebpf.Variable `ebpf:"node_other"`
-	NumberedCluster   *ebpf.Variable `ebpf:"numbered_cluster"`
-	OwnCluster        *ebpf.Variable `ebpf:"own_cluster"`
-	PeerExportsTypes  *ebpf.Variable `ebpf:"peer_exports_types"`
-	PodSideAddress    *ebpf.Variable `ebpf:"pod_side_address"`
-	PodSideOther      *ebpf.Variable `ebpf:"pod_side_other"`
-	ScratchKeys       *ebpf.Variable `ebpf:"scratch_keys"`
-	SessionsTypes     *ebpf.Variable `ebpf:"sessions_types"`
-	TunnelIfindex     *ebpf.Variable `ebpf:"tunnel_ifindex"`
-	VxlanPort         *ebpf.Variable `ebpf:"vxlan_port"`
 }
 
 // otherLinksPrograms contains all programs after they have been loaded into the kernel.

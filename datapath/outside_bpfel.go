@@ -16,113 +16,12 @@ import (
 //
 // Used for safe lookups in a Collection or CollectionSpec.
 const (
-	outsideMapAddresses         = "addresses"
-	outsideMapAliasRanges       = "alias_ranges"
-	outsideMapAliases           = "aliases"
-	outsideMapAttempts          = "attempts"
-	outsideMapBackends          = "backends"
-	outsideMapBalancerProgram   = "balancer_program"
-	outsideMapClusterSlotsSlot  = "cluster_slots_slot"
-	outsideMapConnHolders       = "conn_holders"
-	outsideMapConnLedgers       = "conn_ledgers"
-	outsideMapConnMoreMasq      = "conn_more_masq"
-	outsideMapConnMoreNat       = "conn_more_nat"
-	outsideMapConnRejections    = "conn_rejections"
-	outsideMapConnSettings      = "conn_settings"
-	outsideMapCutWork           = "cut_work"
-	outsideMapDrops             = "drops"
-	outsideMapDualPeersSlot     = "dual_peers_slot"
-	outsideMapEarly             = "early"
-	outsideMapEchoAnswers       = "echo_answers"
-	outsideMapEndpoints         = "endpoints"
-	outsideMapFlowCounters      = "flow_counters"
-	outsideMapFlowDatagrams     = "flow_datagrams"
-	outsideMapFlowEvents        = "flow_events"
-	outsideMapFlowLimits        = "flow_limits"
-	outsideMapFlowTable         = "flow_table"
-	outsideMapFlows             = "flows"
-	outsideMapFormerIdentities  = "former_identities"
-	outsideMapFragmented        = "fragmented"
-	outsideMapFrontends         = "frontends"
-	outsideMapGatewayAnnounced  = "gateway_announced"
-	outsideMapGatewayIps        = "gateway_ips"
-	outsideMapGatewayListeners  = "gateway_listeners"
-	outsideMapGatewayPortsSlot  = "gateway_ports_slot"
-	outsideMapGuardContacts     = "guard_contacts"
-	outsideMapHandoverStage     = "handover_stage"
-	outsideMapHiddenSockets     = "hidden_sockets"
-	outsideMapHostGuard         = "host_guard"
-	outsideMapIntercepts        = "intercepts"
-	outsideMapL7Addresses       = "l7_addresses"
-	outsideMapL7Listeners       = "l7_listeners"
-	outsideMapL7Targets         = "l7_targets"
-	outsideMapLearned           = "learned"
-	outsideMapMaglev            = "maglev"
-	outsideMapMasqueradeIps     = "masquerade_ips"
-	outsideMapMasquerades       = "masquerades"
-	outsideMapMoverProgram      = "mover_program"
-	outsideMapNat               = "nat"
-	outsideMapNativeCache       = "native_cache"
-	outsideMapNativeMessages    = "native_messages"
-	outsideMapNativePaths       = "native_paths"
-	outsideMapNativeSources     = "native_sources"
-	outsideMapNodeActivity      = "node_activity"
-	outsideMapNodes             = "nodes"
-	outsideMapOrigins           = "origins"
-	outsideMapOutsideFrontends  = "outside_frontends"
-	outsideMapOwnAddresses      = "own_addresses"
-	outsideMapParkedPackets     = "parked_packets"
-	outsideMapPeerExportsSlot   = "peer_exports_slot"
-	outsideMapPeerScopes        = "peer_scopes"
-	outsideMapPodLinks          = "pod_links"
-	outsideMapPolicyCache       = "policy_cache"
-	outsideMapPolicyEpoch       = "policy_epoch"
-	outsideMapPolicyPrograms    = "policy_programs"
-	outsideMapPolicySockets     = "policy_sockets"
-	outsideMapScratch           = "scratch"
-	outsideMapSentPackets       = "sent_packets"
-	outsideMapServices          = "services"
-	outsideMapSessionsSlot      = "sessions_slot"
-	outsideMapSightings         = "sightings"
-	outsideMapSlots             = "slots"
-	outsideMapSocketBackends    = "socket_backends"
-	outsideMapSources           = "sources"
-	outsideMapSplits            = "splits"
-	outsideMapTcpPeers          = "tcp_peers"
-	outsideMapTranslations      = "translations"
-	outsideMapUdpPeers          = "udp_peers"
-	outsideMapUdpShares         = "udp_shares"
-	outsideMapUnderlayFragments = "underlay_fragments"
-	outsideMapUnmasqueraded     = "unmasqueraded"
-	outsideProgBalanceAllowed   = "balance_allowed"
-	outsideProgFromOutside      = "from_outside"
-	outsideProgToOutside        = "to_outside"
-	outsideVarBesideCilium      = "beside_cilium"
-	outsideVarChainedCluster    = "chained_cluster"
-	outsideVarClusterSlotsTypes = "cluster_slots_types"
-	outsideVarConnNumbers       = "conn_numbers"
-	outsideVarDualPeersTypes    = "dual_peers_types"
-	outsideVarFlowsEnabled      = "flows_enabled"
-	outsideVarGatewayPortsTypes = "gateway_ports_types"
-	outsideVarGatewayUid        = "gateway_uid"
-	outsideVarGuardedHost       = "guarded_host"
-	outsideVarHandover          = "handover"
-	outsideVarLazyIndex         = "lazy_index"
-	outsideVarMasquerading      = "masquerading"
-	outsideVarNativeIfindex     = "native_ifindex"
-	outsideVarNodeAddress       = "node_address"
-	outsideVarNodeNamespace     = "node_namespace"
-	outsideVarNodeOther         = "node_other"
-	outsideVarNumberedCluster   = "numbered_cluster"
-	outsideVarOwnCluster        = "own_cluster"
-	outsideVarPeerExportsTypes  = "peer_exports_types"
-	outsideVarPodSideAddress    = "pod_side_address"
-	outsideVarPodSideOther      = "pod_side_other"
-	outsideVarScratchKeys       = "scratch_keys"
-	outsideVarSessionsTypes     = "sessions_types"
-	outsideVarTunnelIfindex     = "tunnel_ifindex"
-	outsideVarUnderlayIfindex   = "underlay_ifindex"
-	outsideVarVxlanPort         = "vxlan_port"
+	outsideMapCutWork         = "cut_work"
+	outsideMapEarly           = "early"
+	outsideMapNativeCache     = "native_cache"
+	outsideProgBalanceAllowed = "balance_allowed"
+	outsideProgFromOutside    = "from_outside"
+	outsideProgToOutside      = "to_outside"
 )
 
 // loadOutside returns the embedded CollectionSpec for outside.
@@ -176,116 +75,15 @@ type outsideProgramSpecs struct {
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type outsideMapSpecs struct {
-	Addresses         *ebpf.MapSpec `ebpf:"addresses"`
-	AliasRanges       *ebpf.MapSpec `ebpf:"alias_ranges"`
-	Aliases           *ebpf.MapSpec `ebpf:"aliases"`
-	Attempts          *ebpf.MapSpec `ebpf:"attempts"`
-	Backends          *ebpf.MapSpec `ebpf:"backends"`
-	BalancerProgram   *ebpf.MapSpec `ebpf:"balancer_program"`
-	ClusterSlotsSlot  *ebpf.MapSpec `ebpf:"cluster_slots_slot"`
-	ConnHolders       *ebpf.MapSpec `ebpf:"conn_holders"`
-	ConnLedgers       *ebpf.MapSpec `ebpf:"conn_ledgers"`
-	ConnMoreMasq      *ebpf.MapSpec `ebpf:"conn_more_masq"`
-	ConnMoreNat       *ebpf.MapSpec `ebpf:"conn_more_nat"`
-	ConnRejections    *ebpf.MapSpec `ebpf:"conn_rejections"`
-	ConnSettings      *ebpf.MapSpec `ebpf:"conn_settings"`
-	CutWork           *ebpf.MapSpec `ebpf:"cut_work"`
-	Drops             *ebpf.MapSpec `ebpf:"drops"`
-	DualPeersSlot     *ebpf.MapSpec `ebpf:"dual_peers_slot"`
-	Early             *ebpf.MapSpec `ebpf:"early"`
-	EchoAnswers       *ebpf.MapSpec `ebpf:"echo_answers"`
-	Endpoints         *ebpf.MapSpec `ebpf:"endpoints"`
-	FlowCounters      *ebpf.MapSpec `ebpf:"flow_counters"`
-	FlowDatagrams     *ebpf.MapSpec `ebpf:"flow_datagrams"`
-	FlowEvents        *ebpf.MapSpec `ebpf:"flow_events"`
-	FlowLimits        *ebpf.MapSpec `ebpf:"flow_limits"`
-	FlowTable         *ebpf.MapSpec `ebpf:"flow_table"`
-	Flows             *ebpf.MapSpec `ebpf:"flows"`
-	FormerIdentities  *ebpf.MapSpec `ebpf:"former_identities"`
-	Fragmented        *ebpf.MapSpec `ebpf:"fragmented"`
-	Frontends         *ebpf.MapSpec `ebpf:"frontends"`
-	GatewayAnnounced  *ebpf.MapSpec `ebpf:"gateway_announced"`
-	GatewayIps        *ebpf.MapSpec `ebpf:"gateway_ips"`
-	GatewayListeners  *ebpf.MapSpec `ebpf:"gateway_listeners"`
-	GatewayPortsSlot  *ebpf.MapSpec `ebpf:"gateway_ports_slot"`
-	GuardContacts     *ebpf.MapSpec `ebpf:"guard_contacts"`
-	HandoverStage     *ebpf.MapSpec `ebpf:"handover_stage"`
-	HiddenSockets     *ebpf.MapSpec `ebpf:"hidden_sockets"`
-	HostGuard         *ebpf.MapSpec `ebpf:"host_guard"`
-	Intercepts        *ebpf.MapSpec `ebpf:"intercepts"`
-	L7Addresses       *ebpf.MapSpec `ebpf:"l7_addresses"`
-	L7Listeners       *ebpf.MapSpec `ebpf:"l7_listeners"`
-	L7Targets         *ebpf.MapSpec `ebpf:"l7_targets"`
-	Learned           *ebpf.MapSpec `ebpf:"learned"`
-	Maglev            *ebpf.MapSpec `ebpf:"maglev"`
-	MasqueradeIps     *ebpf.MapSpec `ebpf:"masquerade_ips"`
-	Masquerades       *ebpf.MapSpec `ebpf:"masquerades"`
-	MoverProgram      *ebpf.MapSpec `ebpf:"mover_program"`
-	Nat               *ebpf.MapSpec `ebpf:"nat"`
-	NativeCache       *ebpf.MapSpec `ebpf:"native_cache"`
-	NativeMessages    *ebpf.MapSpec `ebpf:"native_messages"`
-	NativePaths       *ebpf.MapSpec `ebpf:"native_paths"`
-	NativeSources     *ebpf.MapSpec `ebpf:"native_sources"`
-	NodeActivity      *ebpf.MapSpec `ebpf:"node_activity"`
-	Nodes             *ebpf.MapSpec `ebpf:"nodes"`
-	Origins           *ebpf.MapSpec `ebpf:"origins"`
-	OutsideFrontends  *ebpf.MapSpec `ebpf:"outside_frontends"`
-	OwnAddresses      *ebpf.MapSpec `ebpf:"own_addresses"`
-	ParkedPackets     *ebpf.MapSpec `ebpf:"parked_packets"`
-	PeerExportsSlot   *ebpf.MapSpec `ebpf:"peer_exports_slot"`
-	PeerScopes        *ebpf.MapSpec `ebpf:"peer_scopes"`
-	PodLinks          *ebpf.MapSpec `ebpf:"pod_links"`
-	PolicyCache       *ebpf.MapSpec `ebpf:"policy_cache"`
-	PolicyEpoch       *ebpf.MapSpec `ebpf:"policy_epoch"`
-	PolicyPrograms    *ebpf.MapSpec `ebpf:"policy_programs"`
-	PolicySockets     *ebpf.MapSpec `ebpf:"policy_sockets"`
-	Scratch           *ebpf.MapSpec `ebpf:"scratch"`
-	SentPackets       *ebpf.MapSpec `ebpf:"sent_packets"`
-	Services          *ebpf.MapSpec `ebpf:"services"`
-	SessionsSlot      *ebpf.MapSpec `ebpf:"sessions_slot"`
-	Sightings         *ebpf.MapSpec `ebpf:"sightings"`
-	Slots             *ebpf.MapSpec `ebpf:"slots"`
-	SocketBackends    *ebpf.MapSpec `ebpf:"socket_backends"`
-	Sources           *ebpf.MapSpec `ebpf:"sources"`
-	Splits            *ebpf.MapSpec `ebpf:"splits"`
-	TcpPeers          *ebpf.MapSpec `ebpf:"tcp_peers"`
-	Translations      *ebpf.MapSpec `ebpf:"translations"`
-	UdpPeers          *ebpf.MapSpec `ebpf:"udp_peers"`
-	UdpShares         *ebpf.MapSpec `ebpf:"udp_shares"`
-	UnderlayFragments *ebpf.MapSpec `ebpf:"underlay_fragments"`
-	Unmasqueraded     *ebpf.MapSpec `ebpf:"unmasqueraded"`
+	CutWork     *ebpf.MapSpec `ebpf:"cut_work"`
+	Early       *ebpf.MapSpec `ebpf:"early"`
+	NativeCache *ebpf.MapSpec `ebpf:"native_cache"`
 }
 
 // outsideVariableSpecs contains global variables before they are loaded into the kernel.
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type outsideVariableSpecs struct {
-	BesideCilium      *ebpf.VariableSpec `ebpf:"beside_cilium"`
-	ChainedCluster    *ebpf.VariableSpec `ebpf:"chained_cluster"`
-	ClusterSlotsTypes *ebpf.VariableSpec `ebpf:"cluster_slots_types"`
-	ConnNumbers       *ebpf.VariableSpec `ebpf:"conn_numbers"`
-	DualPeersTypes    *ebpf.VariableSpec `ebpf:"dual_peers_types"`
-	FlowsEnabled      *ebpf.VariableSpec `ebpf:"flows_enabled"`
-	GatewayPortsTypes *ebpf.VariableSpec `ebpf:"gateway_ports_types"`
-	GatewayUid        *ebpf.VariableSpec `ebpf:"gateway_uid"`
-	GuardedHost       *ebpf.VariableSpec `ebpf:"guarded_host"`
-	Handover          *ebpf.VariableSpec `ebpf:"handover"`
-	LazyIndex         *ebpf.VariableSpec `ebpf:"lazy_index"`
-	Masquerading      *ebpf.VariableSpec `ebpf:"masquerading"`
-	NativeIfindex     *ebpf.VariableSpec `ebpf:"native_ifindex"`
-	NodeAddress       *ebpf.VariableSpec `ebpf:"node_address"`
-	NodeNamespace     *ebpf.VariableSpec `ebpf:"node_namespace"`
-	NodeOther         *ebpf.VariableSpec `ebpf:"node_other"`
-	NumberedCluster   *ebpf.VariableSpec `ebpf:"numbered_cluster"`
-	OwnCluster        *ebpf.VariableSpec `ebpf:"own_cluster"`
-	PeerExportsTypes  *ebpf.VariableSpec `ebpf:"peer_exports_types"`
-	PodSideAddress    *ebpf.VariableSpec `ebpf:"pod_side_address"`
-	PodSideOther      *ebpf.VariableSpec `ebpf:"pod_side_other"`
-	ScratchKeys       *ebpf.VariableSpec `ebpf:"scratch_keys"`
-	SessionsTypes     *ebpf.VariableSpec `ebpf:"sessions_types"`
-	TunnelIfindex     *ebpf.VariableSpec `ebpf:"tunnel_ifindex"`
-	UnderlayIfindex   *ebpf.VariableSpec `ebpf:"underlay_ifindex"`
-	VxlanPort         *ebpf.VariableSpec `ebpf:"vxlan_port"`
 }
 
 // outsideObjects contains all objects after they have been loaded into the kernel.
@@ -308,166 +106,16 @@ func (o *outsideObjects) Close() error {
 //
 // It can be passed to loadOutsideObjects or ebpf.CollectionSpec.LoadAndAssign.
 type outsideMaps struct {
-	Addresses         *ebpf.Map `ebpf:"addresses"`
-	AliasRanges       *ebpf.Map `ebpf:"alias_ranges"`
-	Aliases           *ebpf.Map `ebpf:"aliases"`
-	Attempts          *ebpf.Map `ebpf:"attempts"`
-	Backends          *ebpf.Map `ebpf:"backends"`
-	BalancerProgram   *ebpf.Map `ebpf:"balancer_program"`
-	ClusterSlotsSlot  *ebpf.Map `ebpf:"cluster_slots_slot"`
-	ConnHolders       *ebpf.Map `ebpf:"conn_holders"`
-	ConnLedgers       *ebpf.Map `ebpf:"conn_ledgers"`
-	ConnMoreMasq      *ebpf.Map `ebpf:"conn_more_masq"`
-	ConnMoreNat       *ebpf.Map `ebpf:"conn_more_nat"`
-	ConnRejections    *ebpf.Map `ebpf:"conn_rejections"`
-	ConnSettings      *ebpf.Map `ebpf:"conn_settings"`
-	CutWork           *ebpf.Map `ebpf:"cut_work"`
-	Drops             *ebpf.Map `ebpf:"drops"`
-	DualPeersSlot     *ebpf.Map `ebpf:"dual_peers_slot"`
-	Early             *ebpf.Map `ebpf:"early"`
-	EchoAnswers       *ebpf.Map `ebpf:"echo_answers"`
-	Endpoints         *ebpf.Map `ebpf:"endpoints"`
-	FlowCounters      *ebpf.Map `ebpf:"flow_counters"`
-	FlowDatagrams     *ebpf.Map `ebpf:"flow_datagrams"`
-	FlowEvents        *ebpf.Map `ebpf:"flow_events"`
-	FlowLimits        *ebpf.Map `ebpf:"flow_limits"`
-	FlowTable         *ebpf.Map `ebpf:"flow_table"`
-	Flows             *ebpf.Map `ebpf:"flows"`
-	FormerIdentities  *ebpf.Map `ebpf:"former_identities"`
-	Fragmented        *ebpf.Map `ebpf:"fragmented"`
-	Frontends         *ebpf.Map `ebpf:"frontends"`
-	GatewayAnnounced  *ebpf.Map `ebpf:"gateway_announced"`
-	GatewayIps        *ebpf.Map `ebpf:"gateway_ips"`
-	GatewayListeners  *ebpf.Map `ebpf:"gateway_listeners"`
-	GatewayPortsSlot  *ebpf.Map `ebpf:"gateway_ports_slot"`
-	GuardContacts     *ebpf.Map `ebpf:"guard_contacts"`
-	HandoverStage     *ebpf.Map `ebpf:"handover_stage"`
-	HiddenSockets     *ebpf.Map `ebpf:"hidden_sockets"`
-	HostGuard         *ebpf.Map `ebpf:"host_guard"`
-	Intercepts        *ebpf.Map `ebpf:"intercepts"`
-	L7Addresses       *ebpf.Map `ebpf:"l7_addresses"`
-	L7Listeners       *ebpf.Map `ebpf:"l7_listeners"`
-	L7Targets         *ebpf.Map `ebpf:"l7_targets"`
-	Learned           *ebpf.Map `ebpf:"learned"`
-	Maglev            *ebpf.Map `ebpf:"maglev"`
-	MasqueradeIps     *ebpf.Map `ebpf:"masquerade_ips"`
-	Masquerades       *ebpf.Map `ebpf:"masquerades"`
-	MoverProgram      *ebpf.Map `ebpf:"mover_program"`
-	Nat               *ebpf.Map `ebpf:"nat"`
-	NativeCache       *ebpf.Map `ebpf:"native_cache"`
-	NativeMessages    *ebpf.Map `ebpf:"native_messages"`
-	NativePaths       *ebpf.Map `ebpf:"native_paths"`
-	NativeSources     *ebpf.Map `ebpf:"native_sources"`
-	NodeActivity      *ebpf.Map `ebpf:"node_activity"`
-	Nodes             *ebpf.Map `ebpf:"nodes"`
-	Origins           *ebpf.Map `ebpf:"origins"`
-	OutsideFrontends  *ebpf.Map `ebpf:"outside_frontends"`
-	OwnAddresses      *ebpf.Map `ebpf:"own_addresses"`
-	ParkedPackets     *ebpf.Map `ebpf:"parked_packets"`
-	PeerExportsSlot   *ebpf.Map `ebpf:"peer_exports_slot"`
-	PeerScopes        *ebpf.Map `ebpf:"peer_scopes"`
-	PodLinks          *ebpf.Map `ebpf:"pod_links"`
-	PolicyCache       *ebpf.Map `ebpf:"policy_cache"`
-	PolicyEpoch       *ebpf.Map `ebpf:"policy_epoch"`
-	PolicyPrograms    *ebpf.Map `ebpf:"policy_programs"`
-	PolicySockets     *ebpf.Map `ebpf:"policy_sockets"`
-	Scratch           *ebpf.Map `ebpf:"scratch"`
-	SentPackets       *ebpf.Map `ebpf:"sent_packets"`
-	Services          *ebpf.Map `ebpf:"services"`
-	SessionsSlot      *ebpf.Map `ebpf:"sessions_slot"`
-	Sightings         *ebpf.Map `ebpf:"sightings"`
-	Slots             *ebpf.Map `ebpf:"slots"`
-	SocketBackends    *ebpf.Map `ebpf:"socket_backends"`
-	Sources           *ebpf.Map `ebpf:"sources"`
-	Splits            *ebpf.Map `ebpf:"splits"`
-	TcpPeers          *ebpf.Map `ebpf:"tcp_peers"`
-	Translations      *ebpf.Map `ebpf:"translations"`
-	UdpPeers          *ebpf.Map `ebpf:"udp_peers"`
-	UdpShares         *ebpf.Map `ebpf:"udp_shares"`
-	UnderlayFragments *ebpf.Map `ebpf:"underlay_fragments"`
-	Unmasqueraded     *ebpf.Map `ebpf:"unmasqueraded"`
+	CutWork     *ebpf.Map `ebpf:"cut_work"`
+	Early       *ebpf.Map `ebpf:"early"`
+	NativeCache *ebpf.Map `ebpf:"native_cache"`
 }
 
 func (m *outsideMaps) Close() error {
 	return _OutsideClose(
-		m.Addresses,
-		m.AliasRanges,
-		m.Aliases,
-		m.Attempts,
-		m.Backends,
-		m.BalancerProgram,
-		m.ClusterSlotsSlot,
-		m.ConnHolders,
-		m.ConnLedgers,
-		m.ConnMoreMasq,
-		m.ConnMoreNat,
-		m.ConnRejections,
-		m.ConnSettings,
 		m.CutWork,
-		m.Drops,
-		m.DualPeersSlot,
 		m.Early,
-		m.EchoAnswers,
-		m.Endpoints,
-		m.FlowCounters,
-		m.FlowDatagrams,
-		m.FlowEvents,
-		m.FlowLimits,
-		m.FlowTable,
-		m.Flows,
-		m.FormerIdentities,
-		m.Fragmented,
-		m.Frontends,
-		m.GatewayAnnounced,
-		m.GatewayIps,
-		m.GatewayListeners,
-		m.GatewayPortsSlot,
-		m.GuardContacts,
-		m.HandoverStage,
-		m.HiddenSockets,
-		m.HostGuard,
-		m.Intercepts,
-		m.L7Addresses,
-		m.L7Listeners,
-		m.L7Targets,
-		m.Learned,
-		m.Maglev,
-		m.MasqueradeIps,
-		m.Masquerades,
-		m.MoverProgram,
-		m.Nat,
 		m.NativeCache,
-		m.NativeMessages,
-		m.NativePaths,
-		m.NativeSources,
-		m.NodeActivity,
-		m.Nodes,
-		m.Origins,
-		m.OutsideFrontends,
-		m.OwnAddresses,
-		m.ParkedPackets,
-		m.PeerExportsSlot,
-		m.PeerScopes,
-		m.PodLinks,
-		m.PolicyCache,
-		m.PolicyEpoch,
-		m.PolicyPrograms,
-		m.PolicySockets,
-		m.Scratch,
-		m.SentPackets,
-		m.Services,
-		m.SessionsSlot,
-		m.Sightings,
-		m.Slots,
-		m.SocketBackends,
-		m.Sources,
-		m.Splits,
-		m.TcpPeers,
-		m.Translations,
-		m.UdpPeers,
-		m.UdpShares,
-		m.UnderlayFragments,
-		m.Unmasqueraded,
 	)
 }
 
@@ -475,32 +123,6 @@ func (m *outsideMaps) Close() error {
 //
 // It can be passed to loadOutsideObjects or ebpf.CollectionSpec.LoadAndAssign.
 type outsideVariables struct {
-	BesideCilium      *ebpf.Variable `ebpf:"beside_cilium"`
-	ChainedCluster    *ebpf.Variable `ebpf:"chained_cluster"`
-	ClusterSlotsTypes *ebpf.Variable `ebpf:"cluster_slots_types"`
-	ConnNumbers       *ebpf.Variable `ebpf:"conn_numbers"`
-	DualPeersTypes    *ebpf.Variable `ebpf:"dual_peers_types"`
-	FlowsEnabled      *ebpf.Variable `ebpf:"flows_enabled"`
-	GatewayPortsTypes *ebpf.Variable `ebpf:"gateway_ports_types"`
-	GatewayUid        *ebpf.Variable `ebpf:"gateway_uid"`
-	GuardedHost       *ebpf.Variable `ebpf:"guarded_host"`
-	Handover          *ebpf.Variable `ebpf:"handover"`
-	LazyIndex         *ebpf.Variable `ebpf:"lazy_index"`
-	Masquerading      *ebpf.Variable `ebpf:"masquerading"`
-	NativeIfindex     *ebpf.Variable `ebpf:"native_ifindex"`
-	NodeAddress       *ebpf.Variable `ebpf:"node_address"`
-	NodeNamespace     *ebpf.Variable `ebpf:"node_namespace"`
-	NodeOther         *ebpf.Variable `ebpf:"node_other"`
-	NumberedCluster   *ebpf.Variable `ebpf:"numbered_cluster"`
-	OwnCluster        *ebpf.Variable `ebpf:"own_cluster"`
-	PeerExportsTypes  *ebpf.Variable `ebpf:"peer_exports_types"`
-	PodSideAddress    *ebpf.Variable `ebpf:"pod_side_address"`
-	PodSideOther      *ebpf.Variable `ebpf:"pod_side_other"`
-	ScratchKeys       *ebpf.Variable `ebpf:"scratch_keys"`
-	SessionsTypes     *ebpf.Variable `ebpf:"sessions_types"`
-	TunnelIfindex     *ebpf.Variable `ebpf:"tunnel_ifindex"`
-	UnderlayIfindex   *ebpf.Variable `ebpf:"underlay_ifindex"`
-	VxlanPort         *ebpf.Variable `ebpf:"vxlan_port"`
 }
 
 // outsidePrograms contains all programs after they have been loaded into the kernel.

@@ -16,110 +16,11 @@ import (
 //
 // Used for safe lookups in a Collection or CollectionSpec.
 const (
-	outsideL3MapAddresses         = "addresses"
-	outsideL3MapAliasRanges       = "alias_ranges"
-	outsideL3MapAliases           = "aliases"
-	outsideL3MapAttempts          = "attempts"
-	outsideL3MapBackends          = "backends"
-	outsideL3MapBalancerProgram   = "balancer_program"
-	outsideL3MapClusterSlotsSlot  = "cluster_slots_slot"
-	outsideL3MapConnHolders       = "conn_holders"
-	outsideL3MapConnLedgers       = "conn_ledgers"
-	outsideL3MapConnMoreMasq      = "conn_more_masq"
-	outsideL3MapConnMoreNat       = "conn_more_nat"
-	outsideL3MapConnRejections    = "conn_rejections"
-	outsideL3MapConnSettings      = "conn_settings"
-	outsideL3MapCutWork           = "cut_work"
-	outsideL3MapDrops             = "drops"
-	outsideL3MapDualPeersSlot     = "dual_peers_slot"
-	outsideL3MapEarly             = "early"
-	outsideL3MapEchoAnswers       = "echo_answers"
-	outsideL3MapEndpoints         = "endpoints"
-	outsideL3MapFlowCounters      = "flow_counters"
-	outsideL3MapFlowDatagrams     = "flow_datagrams"
-	outsideL3MapFlowEvents        = "flow_events"
-	outsideL3MapFlowLimits        = "flow_limits"
-	outsideL3MapFlowTable         = "flow_table"
-	outsideL3MapFlows             = "flows"
-	outsideL3MapFormerIdentities  = "former_identities"
-	outsideL3MapFragmented        = "fragmented"
-	outsideL3MapFrontends         = "frontends"
-	outsideL3MapGatewayIps        = "gateway_ips"
-	outsideL3MapGatewayListeners  = "gateway_listeners"
-	outsideL3MapGatewayPortsSlot  = "gateway_ports_slot"
-	outsideL3MapGuardContacts     = "guard_contacts"
-	outsideL3MapHandoverStage     = "handover_stage"
-	outsideL3MapHiddenSockets     = "hidden_sockets"
-	outsideL3MapHostGuard         = "host_guard"
-	outsideL3MapIntercepts        = "intercepts"
-	outsideL3MapL7Addresses       = "l7_addresses"
-	outsideL3MapL7Listeners       = "l7_listeners"
-	outsideL3MapL7Targets         = "l7_targets"
-	outsideL3MapLearned           = "learned"
-	outsideL3MapMaglev            = "maglev"
-	outsideL3MapMasqueradeIps     = "masquerade_ips"
-	outsideL3MapMasquerades       = "masquerades"
-	outsideL3MapMoverProgram      = "mover_program"
-	outsideL3MapNat               = "nat"
-	outsideL3MapNativeCache       = "native_cache"
-	outsideL3MapNativeMessages    = "native_messages"
-	outsideL3MapNativePaths       = "native_paths"
-	outsideL3MapNativeSources     = "native_sources"
-	outsideL3MapNodeActivity      = "node_activity"
-	outsideL3MapNodes             = "nodes"
-	outsideL3MapOrigins           = "origins"
-	outsideL3MapOutsideFrontends  = "outside_frontends"
-	outsideL3MapOwnAddresses      = "own_addresses"
-	outsideL3MapPeerExportsSlot   = "peer_exports_slot"
-	outsideL3MapPeerScopes        = "peer_scopes"
-	outsideL3MapPodLinks          = "pod_links"
-	outsideL3MapPolicyCache       = "policy_cache"
-	outsideL3MapPolicyEpoch       = "policy_epoch"
-	outsideL3MapPolicyPrograms    = "policy_programs"
-	outsideL3MapPolicySockets     = "policy_sockets"
-	outsideL3MapScratch           = "scratch"
-	outsideL3MapSentPackets       = "sent_packets"
-	outsideL3MapServices          = "services"
-	outsideL3MapSessionsSlot      = "sessions_slot"
-	outsideL3MapSightings         = "sightings"
-	outsideL3MapSlots             = "slots"
-	outsideL3MapSocketBackends    = "socket_backends"
-	outsideL3MapSources           = "sources"
-	outsideL3MapSplits            = "splits"
-	outsideL3MapTcpPeers          = "tcp_peers"
-	outsideL3MapTranslations      = "translations"
-	outsideL3MapUdpPeers          = "udp_peers"
-	outsideL3MapUdpShares         = "udp_shares"
-	outsideL3MapUnderlayFragments = "underlay_fragments"
-	outsideL3MapUnmasqueraded     = "unmasqueraded"
-	outsideL3ProgFromOutsideL3    = "from_outside_l3"
-	outsideL3ProgToOutsideL3      = "to_outside_l3"
-	outsideL3VarBesideCilium      = "beside_cilium"
-	outsideL3VarChainedCluster    = "chained_cluster"
-	outsideL3VarClusterSlotsTypes = "cluster_slots_types"
-	outsideL3VarConnNumbers       = "conn_numbers"
-	outsideL3VarDualPeersTypes    = "dual_peers_types"
-	outsideL3VarFlowsEnabled      = "flows_enabled"
-	outsideL3VarGatewayPortsTypes = "gateway_ports_types"
-	outsideL3VarGatewayUid        = "gateway_uid"
-	outsideL3VarGuardedHost       = "guarded_host"
-	outsideL3VarHandover          = "handover"
-	outsideL3VarLazyIndex         = "lazy_index"
-	outsideL3VarMasquerading      = "masquerading"
-	outsideL3VarNativeIfindex     = "native_ifindex"
-	outsideL3VarNodeAddress       = "node_address"
-	outsideL3VarNodeNamespace     = "node_namespace"
-	outsideL3VarNodeOther         = "node_other"
-	outsideL3VarNumberedCluster   = "numbered_cluster"
-	outsideL3VarOwnCluster        = "own_cluster"
-	outsideL3VarPeerExportsTypes  = "peer_exports_types"
-	outsideL3VarPodSideAddress    = "pod_side_address"
-	outsideL3VarPodSideOther      = "pod_side_other"
-	outsideL3VarScratchKeys       = "scratch_keys"
-	outsideL3VarSessionsTypes     = "sessions_types"
-	outsideL3VarTunnelIfindex     = "tunnel_ifindex"
-	outsideL3VarUnderlayIfindex   = "underlay_ifindex"
-	outsideL3VarVxlanPort         = "vxlan_port"
+	outsideL3MapCutWork        = "cut_work"
+	outsideL3MapEarly          = "early"
+	outsideL3MapNativeCache    = "native_cache"
+	outsideL3ProgFromOutsideL3 = "from_outside_l3"
+	outsideL3ProgToOutsideL3   = "to_outside_l3"
 )
 
 // loadOutsideL3 returns the embedded CollectionSpec for outsideL3.
@@ -172,114 +73,15 @@ type outsideL3ProgramSpecs struct {
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type outsideL3MapSpecs struct {
-	Addresses         *ebpf.MapSpec `ebpf:"addresses"`
-	AliasRanges       *ebpf.MapSpec `ebpf:"alias_ranges"`
-	Aliases           *ebpf.MapSpec `ebpf:"aliases"`
-	Attempts          *ebpf.MapSpec `ebpf:"attempts"`
-	Backends          *ebpf.MapSpec `ebpf:"backends"`
-	BalancerProgram   *ebpf.MapSpec `ebpf:"balancer_program"`
-	ClusterSlotsSlot  *ebpf.MapSpec `ebpf:"cluster_slots_slot"`
-	ConnHolders       *ebpf.MapSpec `ebpf:"conn_holders"`
-	ConnLedgers       *ebpf.MapSpec `ebpf:"conn_ledgers"`
-	ConnMoreMasq      *ebpf.MapSpec `ebpf:"conn_more_masq"`
-	ConnMoreNat       *ebpf.MapSpec `ebpf:"conn_more_nat"`
-	ConnRejections    *ebpf.MapSpec `ebpf:"conn_rejections"`
-	ConnSettings      *ebpf.MapSpec `ebpf:"conn_settings"`
-	CutWork           *ebpf.MapSpec `ebpf:"cut_work"`
-	Drops             *ebpf.MapSpec `ebpf:"drops"`
-	DualPeersSlot     *ebpf.MapSpec `ebpf:"dual_peers_slot"`
-	Early             *ebpf.MapSpec `ebpf:"early"`
-	EchoAnswers       *ebpf.MapSpec `ebpf:"echo_answers"`
-	Endpoints         *ebpf.MapSpec `ebpf:"endpoints"`
-	FlowCounters      *ebpf.MapSpec `ebpf:"flow_counters"`
-	FlowDatagrams     *ebpf.MapSpec `ebpf:"flow_datagrams"`
-	FlowEvents        *ebpf.MapSpec `ebpf:"flow_events"`
-	FlowLimits        *ebpf.MapSpec `ebpf:"flow_limits"`
-	FlowTable         *ebpf.MapSpec `ebpf:"flow_table"`
-	Flows             *ebpf.MapSpec `ebpf:"flows"`
-	FormerIdentities  *ebpf.MapSpec `ebpf:"former_identities"`
-	Fragmented        *ebpf.MapSpec `ebpf:"fragmented"`
-	Frontends         *ebpf.MapSpec `ebpf:"frontends"`
-	GatewayIps        *ebpf.MapSpec `ebpf:"gateway_ips"`
-	GatewayListeners  *ebpf.MapSpec `ebpf:"gateway_listeners"`
-	GatewayPortsSlot  *ebpf.MapSpec `ebpf:"gateway_ports_slot"`
-	GuardContacts     *ebpf.MapSpec `ebpf:"guard_contacts"`
-	HandoverStage     *ebpf.MapSpec `ebpf:"handover_stage"`
-	HiddenSockets     *ebpf.MapSpec `ebpf:"hidden_sockets"`
-	HostGuard         *ebpf.MapSpec `ebpf:"host_guard"`
-	Intercepts        *ebpf.MapSpec `ebpf:"intercepts"`
-	L7Addresses       *ebpf.MapSpec `ebpf:"l7_addresses"`
-	L7Listeners       *ebpf.MapSpec `ebpf:"l7_listeners"`
-	L7Targets         *ebpf.MapSpec `ebpf:"l7_targets"`
-	Learned           *ebpf.MapSpec `ebpf:"learned"`
-	Maglev            *ebpf.MapSpec `ebpf:"maglev"`
-	MasqueradeIps     *ebpf.MapSpec `ebpf:"masquerade_ips"`
-	Masquerades       *ebpf.MapSpec `ebpf:"masquerades"`
-	MoverProgram      *ebpf.MapSpec `ebpf:"mover_program"`
-	Nat               *ebpf.MapSpec `ebpf:"nat"`
-	NativeCache       *ebpf.MapSpec `ebpf:"native_cache"`
-	NativeMessages    *ebpf.MapSpec `ebpf:"native_messages"`
-	NativePaths       *ebpf.MapSpec `ebpf:"native_paths"`
-	NativeSources     *ebpf.MapSpec `ebpf:"native_sources"`
-	NodeActivity      *ebpf.MapSpec `ebpf:"node_activity"`
-	Nodes             *ebpf.MapSpec `ebpf:"nodes"`
-	Origins           *ebpf.MapSpec `ebpf:"origins"`
-	OutsideFrontends  *ebpf.MapSpec `ebpf:"outside_frontends"`
-	OwnAddresses      *ebpf.MapSpec `ebpf:"own_addresses"`
-	PeerExportsSlot   *ebpf.MapSpec `ebpf:"peer_exports_slot"`
-	PeerScopes        *ebpf.MapSpec `ebpf:"peer_scopes"`
-	PodLinks          *ebpf.MapSpec `ebpf:"pod_links"`
-	PolicyCache       *ebpf.MapSpec `ebpf:"policy_cache"`
-	PolicyEpoch       *ebpf.MapSpec `ebpf:"policy_epoch"`
-	PolicyPrograms    *ebpf.MapSpec `ebpf:"policy_programs"`
-	PolicySockets     *ebpf.MapSpec `ebpf:"policy_sockets"`
-	Scratch           *ebpf.MapSpec `ebpf:"scratch"`
-	SentPackets       *ebpf.MapSpec `ebpf:"sent_packets"`
-	Services          *ebpf.MapSpec `ebpf:"services"`
-	SessionsSlot      *ebpf.MapSpec `ebpf:"sessions_slot"`
-	Sightings         *ebpf.MapSpec `ebpf:"sightings"`
-	Slots             *ebpf.MapSpec `ebpf:"slots"`
-	SocketBackends    *ebpf.MapSpec `ebpf:"socket_backends"`
-	Sources           *ebpf.MapSpec `ebpf:"sources"`
-	Splits            *ebpf.MapSpec `ebpf:"splits"`
-	TcpPeers          *ebpf.MapSpec `ebpf:"tcp_peers"`
-	Translations      *ebpf.MapSpec `ebpf:"translations"`
-	UdpPeers          *ebpf.MapSpec `ebpf:"udp_peers"`
-	UdpShares         *ebpf.MapSpec `ebpf:"udp_shares"`
-	UnderlayFragments *ebpf.MapSpec `ebpf:"underlay_fragments"`
-	Unmasqueraded     *ebpf.MapSpec `ebpf:"unmasqueraded"`
+	CutWork     *ebpf.MapSpec `ebpf:"cut_work"`
+	Early       *ebpf.MapSpec `ebpf:"early"`
+	NativeCache *ebpf.MapSpec `ebpf:"native_cache"`
 }
 
 // outsideL3VariableSpecs contains global variables before they are loaded into the kernel.
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type outsideL3VariableSpecs struct {
-	BesideCilium      *ebpf.VariableSpec `ebpf:"beside_cilium"`
-	ChainedCluster    *ebpf.VariableSpec `ebpf:"chained_cluster"`
-	ClusterSlotsTypes *ebpf.VariableSpec `ebpf:"cluster_slots_types"`
-	ConnNumbers       *ebpf.VariableSpec `ebpf:"conn_numbers"`
-	DualPeersTypes    *ebpf.VariableSpec `ebpf:"dual_peers_types"`
-	FlowsEnabled      *ebpf.VariableSpec `ebpf:"flows_enabled"`
-	GatewayPortsTypes *ebpf.VariableSpec `ebpf:"gateway_ports_types"`
-	GatewayUid        *ebpf.VariableSpec `ebpf:"gateway_uid"`
-	GuardedHost       *ebpf.VariableSpec `ebpf:"guarded_host"`
-	Handover          *ebpf.VariableSpec `ebpf:"handover"`
-	LazyIndex         *ebpf.VariableSpec `ebpf:"lazy_index"`
-	Masquerading      *ebpf.VariableSpec `ebpf:"masquerading"`
-	NativeIfindex     *ebpf.VariableSpec `ebpf:"native_ifindex"`
-	NodeAddress       *ebpf.VariableSpec `ebpf:"node_address"`
-	NodeNamespace     *ebpf.VariableSpec `ebpf:"node_namespace"`
-	NodeOther         *ebpf.VariableSpec `ebpf:"node_other"`
-	NumberedCluster   *ebpf.VariableSpec `ebpf:"numbered_cluster"`
-	OwnCluster        *ebpf.VariableSpec `ebpf:"own_cluster"`
-	PeerExportsTypes  *ebpf.VariableSpec `ebpf:"peer_exports_types"`
-	PodSideAddress    *ebpf.VariableSpec `ebpf:"pod_side_address"`
-	PodSideOther      *ebpf.VariableSpec `ebpf:"pod_side_other"`
-	ScratchKeys       *ebpf.VariableSpec `ebpf:"scratch_keys"`
-	SessionsTypes     *ebpf.VariableSpec `ebpf:"sessions_types"`
-	TunnelIfindex     *ebpf.VariableSpec `ebpf:"tunnel_ifindex"`
-	UnderlayIfindex   *ebpf.VariableSpec `ebpf:"underlay_ifindex"`
-	VxlanPort         *ebpf.VariableSpec `ebpf:"vxlan_port"`
 }
 
 // outsideL3Objects contains all objects after they have been loaded into the kernel.
@@ -302,162 +104,16 @@ func (o *outsideL3Objects) Close() error {
 //
 // It can be passed to loadOutsideL3Objects or ebpf.CollectionSpec.LoadAndAssign.
 type outsideL3Maps struct {
-	Addresses         *ebpf.Map `ebpf:"addresses"`
-	AliasRanges       *ebpf.Map `ebpf:"alias_ranges"`
-	Aliases           *ebpf.Map `ebpf:"aliases"`
-	Attempts          *ebpf.Map `ebpf:"attempts"`
-	Backends          *ebpf.Map `ebpf:"backends"`
-	BalancerProgram   *ebpf.Map `ebpf:"balancer_program"`
-	ClusterSlotsSlot  *ebpf.Map `ebpf:"cluster_slots_slot"`
-	ConnHolders       *ebpf.Map `ebpf:"conn_holders"`
-	ConnLedgers       *ebpf.Map `ebpf:"conn_ledgers"`
-	ConnMoreMasq      *ebpf.Map `ebpf:"conn_more_masq"`
-	ConnMoreNat       *ebpf.Map `ebpf:"conn_more_nat"`
-	ConnRejections    *ebpf.Map `ebpf:"conn_rejections"`
-	ConnSettings      *ebpf.Map `ebpf:"conn_settings"`
-	CutWork           *ebpf.Map `ebpf:"cut_work"`
-	Drops             *ebpf.Map `ebpf:"drops"`
-	DualPeersSlot     *ebpf.Map `ebpf:"dual_peers_slot"`
-	Early             *ebpf.Map `ebpf:"early"`
-	EchoAnswers       *ebpf.Map `ebpf:"echo_answers"`
-	Endpoints         *ebpf.Map `ebpf:"endpoints"`
-	FlowCounters      *ebpf.Map `ebpf:"flow_counters"`
-	FlowDatagrams     *ebpf.Map `ebpf:"flow_datagrams"`
-	FlowEvents        *ebpf.Map `ebpf:"flow_events"`
-	FlowLimits        *ebpf.Map `ebpf:"flow_limits"`
-	FlowTable         *ebpf.Map `ebpf:"flow_table"`
-	Flows             *ebpf.Map `ebpf:"flows"`
-	FormerIdentities  *ebpf.Map `ebpf:"former_identities"`
-	Fragmented        *ebpf.Map `ebpf:"fragmented"`
-	Frontends         *ebpf.Map `ebpf:"frontends"`
-	GatewayIps        *ebpf.Map `ebpf:"gateway_ips"`
-	GatewayListeners  *ebpf.Map `ebpf:"gateway_listeners"`
-	GatewayPortsSlot  *ebpf.Map `ebpf:"gateway_ports_slot"`
-	GuardContacts     *ebpf.Map `ebpf:"guard_contacts"`
-	HandoverStage     *ebpf.Map `ebpf:"handover_stage"`
-	HiddenSockets     *ebpf.Map `ebpf:"hidden_sockets"`
-	HostGuard         *ebpf.Map `ebpf:"host_guard"`
-	Intercepts        *ebpf.Map `ebpf:"intercepts"`
-	L7Addresses       *ebpf.Map `ebpf:"l7_addresses"`
-	L7Listeners       *ebpf.Map `ebpf:"l7_listeners"`
-	L7Targets         *ebpf.Map `ebpf:"l7_targets"`
-	Learned           *ebpf.Map `ebpf:"learned"`
-	Maglev            *ebpf.Map `ebpf:"maglev"`
-	MasqueradeIps     *ebpf.Map `ebpf:"masquerade_ips"`
-	Masquerades       *ebpf.Map `ebpf:"masquerades"`
-	MoverProgram      *ebpf.Map `ebpf:"mover_program"`
-	Nat               *ebpf.Map `ebpf:"nat"`
-	NativeCache       *ebpf.Map `ebpf:"native_cache"`
-	NativeMessages    *ebpf.Map `ebpf:"native_messages"`
-	NativePaths       *ebpf.Map `ebpf:"native_paths"`
-	NativeSources     *ebpf.Map `ebpf:"native_sources"`
-	NodeActivity      *ebpf.Map `ebpf:"node_activity"`
-	Nodes             *ebpf.Map `ebpf:"nodes"`
-	Origins           *ebpf.Map `ebpf:"origins"`
-	OutsideFrontends  *ebpf.Map `ebpf:"outside_frontends"`
-	OwnAddresses      *ebpf.Map `ebpf:"own_addresses"`
-	PeerExportsSlot   *ebpf.Map `ebpf:"peer_exports_slot"`
-	PeerScopes        *ebpf.Map `ebpf:"peer_scopes"`
-	PodLinks          *ebpf.Map `ebpf:"pod_links"`
-	PolicyCache       *ebpf.Map `ebpf:"policy_cache"`
-	PolicyEpoch       *ebpf.Map `ebpf:"policy_epoch"`
-	PolicyPrograms    *ebpf.Map `ebpf:"policy_programs"`
-	PolicySockets     *ebpf.Map `ebpf:"policy_sockets"`
-	Scratch           *ebpf.Map `ebpf:"scratch"`
-	SentPackets       *ebpf.Map `ebpf:"sent_packets"`
-	Services          *ebpf.Map `ebpf:"services"`
-	SessionsSlot      *ebpf.Map `ebpf:"sessions_slot"`
-	Sightings         *ebpf.Map `ebpf:"sightings"`
-	Slots             *ebpf.Map `ebpf:"slots"`
-	SocketBackends    *ebpf.Map `ebpf:"socket_backends"`
-	Sources           *ebpf.Map `ebpf:"sources"`
-	Splits            *ebpf.Map `ebpf:"splits"`
-	TcpPeers          *ebpf.Map `ebpf:"tcp_peers"`
-	Translations      *ebpf.Map `ebpf:"translations"`
-	UdpPeers          *ebpf.Map `ebpf:"udp_peers"`
-	UdpShares         *ebpf.Map `ebpf:"udp_shares"`
-	UnderlayFragments *ebpf.Map `ebpf:"underlay_fragments"`
-	Unmasqueraded     *ebpf.Map `ebpf:"unmasqueraded"`
+	CutWork     *ebpf.Map `ebpf:"cut_work"`
+	Early       *ebpf.Map `ebpf:"early"`
+	NativeCache *ebpf.Map `ebpf:"native_cache"`
 }
 
 func (m *outsideL3Maps) Close() error {
 	return _OutsideL3Close(
-		m.Addresses,
-		m.AliasRanges,
-		m.Aliases,
-		m.Attempts,
-		m.Backends,
-		m.BalancerProgram,
-		m.ClusterSlotsSlot,
-		m.ConnHolders,
-		m.ConnLedgers,
-		m.ConnMoreMasq,
-		m.ConnMoreNat,
-		m.ConnRejections,
-		m.ConnSettings,
 		m.CutWork,
-		m.Drops,
-		m.DualPeersSlot,
 		m.Early,
-		m.EchoAnswers,
-		m.Endpoints,
-		m.FlowCounters,
-		m.FlowDatagrams,
-		m.FlowEvents,
-		m.FlowLimits,
-		m.FlowTable,
-		m.Flows,
-		m.FormerIdentities,
-		m.Fragmented,
-		m.Frontends,
-		m.GatewayIps,
-		m.GatewayListeners,
-		m.GatewayPortsSlot,
-		m.GuardContacts,
-		m.HandoverStage,
-		m.HiddenSockets,
-		m.HostGuard,
-		m.Intercepts,
-		m.L7Addresses,
-		m.L7Listeners,
-		m.L7Targets,
-		m.Learned,
-		m.Maglev,
-		m.MasqueradeIps,
-		m.Masquerades,
-		m.MoverProgram,
-		m.Nat,
 		m.NativeCache,
-		m.NativeMessages,
-		m.NativePaths,
-		m.NativeSources,
-		m.NodeActivity,
-		m.Nodes,
-		m.Origins,
-		m.OutsideFrontends,
-		m.OwnAddresses,
-		m.PeerExportsSlot,
-		m.PeerScopes,
-		m.PodLinks,
-		m.PolicyCache,
-		m.PolicyEpoch,
-		m.PolicyPrograms,
-		m.PolicySockets,
-		m.Scratch,
-		m.SentPackets,
-		m.Services,
-		m.SessionsSlot,
-		m.Sightings,
-		m.Slots,
-		m.SocketBackends,
-		m.Sources,
-		m.Splits,
-		m.TcpPeers,
-		m.Translations,
-		m.UdpPeers,
-		m.UdpShares,
-		m.UnderlayFragments,
-		m.Unmasqueraded,
 	)
 }
 
@@ -465,32 +121,6 @@ func (m *outsideL3Maps) Close() error {
 //
 // It can be passed to loadOutsideL3Objects or ebpf.CollectionSpec.LoadAndAssign.
 type outsideL3Variables struct {
-	BesideCilium      *ebpf.Variable `ebpf:"beside_cilium"`
-	ChainedCluster    *ebpf.Variable `ebpf:"chained_cluster"`
-	ClusterSlotsTypes *ebpf.Variable `ebpf:"cluster_slots_types"`
-	ConnNumbers       *ebpf.Variable `ebpf:"conn_numbers"`
-	DualPeersTypes    *ebpf.Variable `ebpf:"dual_peers_types"`
-	FlowsEnabled      *ebpf.Variable `ebpf:"flows_enabled"`
-	GatewayPortsTypes *ebpf.Variable `ebpf:"gateway_ports_types"`
-	GatewayUid        *ebpf.Variable `ebpf:"gateway_uid"`
-	GuardedHost       *ebpf.Variable `ebpf:"guarded_host"`
-	Handover          *ebpf.Variable `ebpf:"handover"`
-	LazyIndex         *ebpf.Variable `ebpf:"lazy_index"`
-	Masquerading      *ebpf.Variable `ebpf:"masquerading"`
-	NativeIfindex     *ebpf.Variable `ebpf:"native_ifindex"`
-	NodeAddress       *ebpf.Variable `ebpf:"node_address"`
-	NodeNamespace     *ebpf.Variable `ebpf:"node_namespace"`
-	NodeOther         *ebpf.Variable `ebpf:"node_other"`
-	NumberedCluster   *ebpf.Variable `ebpf:"numbered_cluster"`
-	OwnCluster        *ebpf.Variable `ebpf:"own_cluster"`
-	PeerExportsTypes  *ebpf.Variable `ebpf:"peer_exports_types"`
-	PodSideAddress    *ebpf.Variable `ebpf:"pod_side_address"`
-	PodSideOther      *ebpf.Variable `ebpf:"pod_side_other"`
-	ScratchKeys       *ebpf.Variable `ebpf:"scratch_keys"`
-	SessionsTypes     *ebpf.Variable `ebpf:"sessions_types"`
-	TunnelIfindex     *ebpf.Variable `ebpf:"tunnel_ifindex"`
-	UnderlayIfindex   *ebpf.Variable `ebpf:"underlay_ifindex"`
-	VxlanPort         *ebpf.Variable `ebpf:"vxlan_port"`
 }
 
 // outsideL3Programs contains all programs after they have been loaded into the kernel.

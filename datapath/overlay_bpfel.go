@@ -16,115 +16,11 @@ import (
 //
 // Used for safe lookups in a Collection or CollectionSpec.
 const (
-	overlayMapAddressLeases     = "address_leases"
-	overlayMapAddresses         = "addresses"
-	overlayMapAliasRanges       = "alias_ranges"
-	overlayMapAliases           = "aliases"
-	overlayMapAttempts          = "attempts"
-	overlayMapBackends          = "backends"
-	overlayMapBalancerProgram   = "balancer_program"
-	overlayMapClusterSlotsSlot  = "cluster_slots_slot"
-	overlayMapCompactPeers      = "compact_peers"
-	overlayMapConnHolders       = "conn_holders"
-	overlayMapConnLedgers       = "conn_ledgers"
-	overlayMapConnMoreMasq      = "conn_more_masq"
-	overlayMapConnMoreNat       = "conn_more_nat"
-	overlayMapConnRejections    = "conn_rejections"
-	overlayMapConnSettings      = "conn_settings"
-	overlayMapCutWork           = "cut_work"
-	overlayMapDrops             = "drops"
-	overlayMapDualPeersSlot     = "dual_peers_slot"
-	overlayMapEarly             = "early"
-	overlayMapEchoAnswers       = "echo_answers"
-	overlayMapEndpoints         = "endpoints"
-	overlayMapFlowCounters      = "flow_counters"
-	overlayMapFlowDatagrams     = "flow_datagrams"
-	overlayMapFlowEvents        = "flow_events"
-	overlayMapFlowLimits        = "flow_limits"
-	overlayMapFlowTable         = "flow_table"
-	overlayMapFlows             = "flows"
-	overlayMapFormerIdentities  = "former_identities"
-	overlayMapFragmented        = "fragmented"
-	overlayMapFrontends         = "frontends"
-	overlayMapGatewayIps        = "gateway_ips"
-	overlayMapGatewayListeners  = "gateway_listeners"
-	overlayMapGatewayPortsSlot  = "gateway_ports_slot"
-	overlayMapHandoverStage     = "handover_stage"
-	overlayMapHiddenSockets     = "hidden_sockets"
-	overlayMapIntercepts        = "intercepts"
-	overlayMapL7Addresses       = "l7_addresses"
-	overlayMapL7Listeners       = "l7_listeners"
-	overlayMapL7Targets         = "l7_targets"
-	overlayMapLearned           = "learned"
-	overlayMapLearnedCounts     = "learned_counts"
-	overlayMapMaglev            = "maglev"
-	overlayMapMapLosses         = "map_losses"
-	overlayMapMasqueradeIps     = "masquerade_ips"
-	overlayMapMasquerades       = "masquerades"
-	overlayMapMoverProgram      = "mover_program"
-	overlayMapNat               = "nat"
-	overlayMapNativeCache       = "native_cache"
-	overlayMapNativeMessages    = "native_messages"
-	overlayMapNativePaths       = "native_paths"
-	overlayMapNativeSources     = "native_sources"
-	overlayMapNodeActivity      = "node_activity"
-	overlayMapNodes             = "nodes"
-	overlayMapOpenPorts         = "open_ports"
-	overlayMapOrigins           = "origins"
-	overlayMapOutsideFrontends  = "outside_frontends"
-	overlayMapOwnAddresses      = "own_addresses"
-	overlayMapParkedPackets     = "parked_packets"
-	overlayMapPeerExportsSlot   = "peer_exports_slot"
-	overlayMapPeerScopes        = "peer_scopes"
-	overlayMapPodLinks          = "pod_links"
-	overlayMapPolicyCache       = "policy_cache"
-	overlayMapPolicyEpoch       = "policy_epoch"
-	overlayMapPolicyPrograms    = "policy_programs"
-	overlayMapPolicySockets     = "policy_sockets"
-	overlayMapScratch           = "scratch"
-	overlayMapSentPackets       = "sent_packets"
-	overlayMapServices          = "services"
-	overlayMapSessionsSlot      = "sessions_slot"
-	overlayMapSightings         = "sightings"
-	overlayMapSlots             = "slots"
-	overlayMapSocketBackends    = "socket_backends"
-	overlayMapSources           = "sources"
-	overlayMapSplits            = "splits"
-	overlayMapTcpPeers          = "tcp_peers"
-	overlayMapTranslations      = "translations"
-	overlayMapUdpPeers          = "udp_peers"
-	overlayMapUdpShares         = "udp_shares"
-	overlayMapUnderlayFragments = "underlay_fragments"
-	overlayMapUnmasqueraded     = "unmasqueraded"
-	overlayProgFromOverlay      = "from_overlay"
-	overlayProgToOverlay        = "to_overlay"
-	overlayVarBesideCilium      = "beside_cilium"
-	overlayVarChainedCluster    = "chained_cluster"
-	overlayVarClusterSlotsTypes = "cluster_slots_types"
-	overlayVarConnNumbers       = "conn_numbers"
-	overlayVarDualPeersTypes    = "dual_peers_types"
-	overlayVarFlowsEnabled      = "flows_enabled"
-	overlayVarGatewayPortsTypes = "gateway_ports_types"
-	overlayVarGatewayUid        = "gateway_uid"
-	overlayVarHandover          = "handover"
-	overlayVarJoinedHost        = "joined_host"
-	overlayVarLazyIndex         = "lazy_index"
-	overlayVarMasquerading      = "masquerading"
-	overlayVarNativeIfindex     = "native_ifindex"
-	overlayVarNoTransit         = "no_transit"
-	overlayVarNodeAddress       = "node_address"
-	overlayVarNodeNamespace     = "node_namespace"
-	overlayVarNodeOther         = "node_other"
-	overlayVarNumberedCluster   = "numbered_cluster"
-	overlayVarOwnCluster        = "own_cluster"
-	overlayVarPeerExportsTypes  = "peer_exports_types"
-	overlayVarPodSideAddress    = "pod_side_address"
-	overlayVarPodSideOther      = "pod_side_other"
-	overlayVarScratchKeys       = "scratch_keys"
-	overlayVarSessionsTypes     = "sessions_types"
-	overlayVarTunnelIfindex     = "tunnel_ifindex"
-	overlayVarUnderlayIfindex   = "underlay_ifindex"
-	overlayVarVxlanPort         = "vxlan_port"
+	overlayMapCutWork      = "cut_work"
+	overlayMapEarly        = "early"
+	overlayMapNativeCache  = "native_cache"
+	overlayProgFromOverlay = "from_overlay"
+	overlayProgToOverlay   = "to_overlay"
 )
 
 // loadOverlay returns the embedded CollectionSpec for overlay.
@@ -177,119 +73,15 @@ type overlayProgramSpecs struct {
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type overlayMapSpecs struct {
-	AddressLeases     *ebpf.MapSpec `ebpf:"address_leases"`
-	Addresses         *ebpf.MapSpec `ebpf:"addresses"`
-	AliasRanges       *ebpf.MapSpec `ebpf:"alias_ranges"`
-	Aliases           *ebpf.MapSpec `ebpf:"aliases"`
-	Attempts          *ebpf.MapSpec `ebpf:"attempts"`
-	Backends          *ebpf.MapSpec `ebpf:"backends"`
-	BalancerProgram   *ebpf.MapSpec `ebpf:"balancer_program"`
-	ClusterSlotsSlot  *ebpf.MapSpec `ebpf:"cluster_slots_slot"`
-	CompactPeers      *ebpf.MapSpec `ebpf:"compact_peers"`
-	ConnHolders       *ebpf.MapSpec `ebpf:"conn_holders"`
-	ConnLedgers       *ebpf.MapSpec `ebpf:"conn_ledgers"`
-	ConnMoreMasq      *ebpf.MapSpec `ebpf:"conn_more_masq"`
-	ConnMoreNat       *ebpf.MapSpec `ebpf:"conn_more_nat"`
-	ConnRejections    *ebpf.MapSpec `ebpf:"conn_rejections"`
-	ConnSettings      *ebpf.MapSpec `ebpf:"conn_settings"`
-	CutWork           *ebpf.MapSpec `ebpf:"cut_work"`
-	Drops             *ebpf.MapSpec `ebpf:"drops"`
-	DualPeersSlot     *ebpf.MapSpec `ebpf:"dual_peers_slot"`
-	Early             *ebpf.MapSpec `ebpf:"early"`
-	EchoAnswers       *ebpf.MapSpec `ebpf:"echo_answers"`
-	Endpoints         *ebpf.MapSpec `ebpf:"endpoints"`
-	FlowCounters      *ebpf.MapSpec `ebpf:"flow_counters"`
-	FlowDatagrams     *ebpf.MapSpec `ebpf:"flow_datagrams"`
-	FlowEvents        *ebpf.MapSpec `ebpf:"flow_events"`
-	FlowLimits        *ebpf.MapSpec `ebpf:"flow_limits"`
-	FlowTable         *ebpf.MapSpec `ebpf:"flow_table"`
-	Flows             *ebpf.MapSpec `ebpf:"flows"`
-	FormerIdentities  *ebpf.MapSpec `ebpf:"former_identities"`
-	Fragmented        *ebpf.MapSpec `ebpf:"fragmented"`
-	Frontends         *ebpf.MapSpec `ebpf:"frontends"`
-	GatewayIps        *ebpf.MapSpec `ebpf:"gateway_ips"`
-	GatewayListeners  *ebpf.MapSpec `ebpf:"gateway_listeners"`
-	GatewayPortsSlot  *ebpf.MapSpec `ebpf:"gateway_ports_slot"`
-	HandoverStage     *ebpf.MapSpec `ebpf:"handover_stage"`
-	HiddenSockets     *ebpf.MapSpec `ebpf:"hidden_sockets"`
-	Intercepts        *ebpf.MapSpec `ebpf:"intercepts"`
-	L7Addresses       *ebpf.MapSpec `ebpf:"l7_addresses"`
-	L7Listeners       *ebpf.MapSpec `ebpf:"l7_listeners"`
-	L7Targets         *ebpf.MapSpec `ebpf:"l7_targets"`
-	Learned           *ebpf.MapSpec `ebpf:"learned"`
-	LearnedCounts     *ebpf.MapSpec `ebpf:"learned_counts"`
-	Maglev            *ebpf.MapSpec `ebpf:"maglev"`
-	MapLosses         *ebpf.MapSpec `ebpf:"map_losses"`
-	MasqueradeIps     *ebpf.MapSpec `ebpf:"masquerade_ips"`
-	Masquerades       *ebpf.MapSpec `ebpf:"masquerades"`
-	MoverProgram      *ebpf.MapSpec `ebpf:"mover_program"`
-	Nat               *ebpf.MapSpec `ebpf:"nat"`
-	NativeCache       *ebpf.MapSpec `ebpf:"native_cache"`
-	NativeMessages    *ebpf.MapSpec `ebpf:"native_messages"`
-	NativePaths       *ebpf.MapSpec `ebpf:"native_paths"`
-	NativeSources     *ebpf.MapSpec `ebpf:"native_sources"`
-	NodeActivity      *ebpf.MapSpec `ebpf:"node_activity"`
-	Nodes             *ebpf.MapSpec `ebpf:"nodes"`
-	OpenPorts         *ebpf.MapSpec `ebpf:"open_ports"`
-	Origins           *ebpf.MapSpec `ebpf:"origins"`
-	OutsideFrontends  *ebpf.MapSpec `ebpf:"outside_frontends"`
-	OwnAddresses      *ebpf.MapSpec `ebpf:"own_addresses"`
-	ParkedPackets     *ebpf.MapSpec `ebpf:"parked_packets"`
-	PeerExportsSlot   *ebpf.MapSpec `ebpf:"peer_exports_slot"`
-	PeerScopes        *ebpf.MapSpec `ebpf:"peer_scopes"`
-	PodLinks          *ebpf.MapSpec `ebpf:"pod_links"`
-	PolicyCache       *ebpf.MapSpec `ebpf:"policy_cache"`
-	PolicyEpoch       *ebpf.MapSpec `ebpf:"policy_epoch"`
-	PolicyPrograms    *ebpf.MapSpec `ebpf:"policy_programs"`
-	PolicySockets     *ebpf.MapSpec `ebpf:"policy_sockets"`
-	Scratch           *ebpf.MapSpec `ebpf:"scratch"`
-	SentPackets       *ebpf.MapSpec `ebpf:"sent_packets"`
-	Services          *ebpf.MapSpec `ebpf:"services"`
-	SessionsSlot      *ebpf.MapSpec `ebpf:"sessions_slot"`
-	Sightings         *ebpf.MapSpec `ebpf:"sightings"`
-	Slots             *ebpf.MapSpec `ebpf:"slots"`
-	SocketBackends    *ebpf.MapSpec `ebpf:"socket_backends"`
-	Sources           *ebpf.MapSpec `ebpf:"sources"`
-	Splits            *ebpf.MapSpec `ebpf:"splits"`
-	TcpPeers          *ebpf.MapSpec `ebpf:"tcp_peers"`
-	Translations      *ebpf.MapSpec `ebpf:"translations"`
-	UdpPeers          *ebpf.MapSpec `ebpf:"udp_peers"`
-	UdpShares         *ebpf.MapSpec `ebpf:"udp_shares"`
-	UnderlayFragments *ebpf.MapSpec `ebpf:"underlay_fragments"`
-	Unmasqueraded     *ebpf.MapSpec `ebpf:"unmasqueraded"`
+	CutWork     *ebpf.MapSpec `ebpf:"cut_work"`
+	Early       *ebpf.MapSpec `ebpf:"early"`
+	NativeCache *ebpf.MapSpec `ebpf:"native_cache"`
 }
 
 // overlayVariableSpecs contains global variables before they are loaded into the kernel.
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type overlayVariableSpecs struct {
-	BesideCilium      *ebpf.VariableSpec `ebpf:"beside_cilium"`
-	ChainedCluster    *ebpf.VariableSpec `ebpf:"chained_cluster"`
-	ClusterSlotsTypes *ebpf.VariableSpec `ebpf:"cluster_slots_types"`
-	ConnNumbers       *ebpf.VariableSpec `ebpf:"conn_numbers"`
-	DualPeersTypes    *ebpf.VariableSpec `ebpf:"dual_peers_types"`
-	FlowsEnabled      *ebpf.VariableSpec `ebpf:"flows_enabled"`
-	GatewayPortsTypes *ebpf.VariableSpec `ebpf:"gateway_ports_types"`
-	GatewayUid        *ebpf.VariableSpec `ebpf:"gateway_uid"`
-	Handover          *ebpf.VariableSpec `ebpf:"handover"`
-	JoinedHost        *ebpf.VariableSpec `ebpf:"joined_host"`
-	LazyIndex         *ebpf.VariableSpec `ebpf:"lazy_index"`
-	Masquerading      *ebpf.VariableSpec `ebpf:"masquerading"`
-	NativeIfindex     *ebpf.VariableSpec `ebpf:"native_ifindex"`
-	NoTransit         *ebpf.VariableSpec `ebpf:"no_transit"`
-	NodeAddress       *ebpf.VariableSpec `ebpf:"node_address"`
-	NodeNamespace     *ebpf.VariableSpec `ebpf:"node_namespace"`
-	NodeOther         *ebpf.VariableSpec `ebpf:"node_other"`
-	NumberedCluster   *ebpf.VariableSpec `ebpf:"numbered_cluster"`
-	OwnCluster        *ebpf.VariableSpec `ebpf:"own_cluster"`
-	PeerExportsTypes  *ebpf.VariableSpec `ebpf:"peer_exports_types"`
-	PodSideAddress    *ebpf.VariableSpec `ebpf:"pod_side_address"`
-	PodSideOther      *ebpf.VariableSpec `ebpf:"pod_side_other"`
-	ScratchKeys       *ebpf.VariableSpec `ebpf:"scratch_keys"`
-	SessionsTypes     *ebpf.VariableSpec `ebpf:"sessions_types"`
-	TunnelIfindex     *ebpf.VariableSpec `ebpf:"tunnel_ifindex"`
-	UnderlayIfindex   *ebpf.VariableSpec `ebpf:"underlay_ifindex"`
-	VxlanPort         *ebpf.VariableSpec `ebpf:"vxlan_port"`
 }
 
 // overlayObjects contains all objects after they have been loaded into the kernel.
@@ -312,170 +104,16 @@ func (o *overlayObjects) Close() error {
 //
 // It can be passed to loadOverlayObjects or ebpf.CollectionSpec.LoadAndAssign.
 type overlayMaps struct {
-	AddressLeases     *ebpf.Map `ebpf:"address_leases"`
-	Addresses         *ebpf.Map `ebpf:"addresses"`
-	AliasRanges       *ebpf.Map `ebpf:"alias_ranges"`
-	Aliases           *ebpf.Map `ebpf:"aliases"`
-	Attempts          *ebpf.Map `ebpf:"attempts"`
-	Backends          *ebpf.Map `ebpf:"backends"`
-	BalancerProgram   *ebpf.Map `ebpf:"balancer_program"`
-	ClusterSlotsSlot  *ebpf.Map `ebpf:"cluster_slots_slot"`
-	CompactPeers      *ebpf.Map `ebpf:"compact_peers"`
-	ConnHolders       *ebpf.Map `ebpf:"conn_holders"`
-	ConnLedgers       *ebpf.Map `ebpf:"conn_ledgers"`
-	ConnMoreMasq      *ebpf.Map `ebpf:"conn_more_masq"`
-	ConnMoreNat       *ebpf.Map `ebpf:"conn_more_nat"`
-	ConnRejections    *ebpf.Map `ebpf:"conn_rejections"`
-	ConnSettings      *ebpf.Map `ebpf:"conn_settings"`
-	CutWork           *ebpf.Map `ebpf:"cut_work"`
-	Drops             *ebpf.Map `ebpf:"drops"`
-	DualPeersSlot     *ebpf.Map `ebpf:"dual_peers_slot"`
-	Early             *ebpf.Map `ebpf:"early"`
-	EchoAnswers       *ebpf.Map `ebpf:"echo_answers"`
-	Endpoints         *ebpf.Map `ebpf:"endpoints"`
-	FlowCounters      *ebpf.Map `ebpf:"flow_counters"`
-	FlowDatagrams     *ebpf.Map `ebpf:"flow_datagrams"`
-	FlowEvents        *ebpf.Map `ebpf:"flow_events"`
-	FlowLimits        *ebpf.Map `ebpf:"flow_limits"`
-	FlowTable         *ebpf.Map `ebpf:"flow_table"`
-	Flows             *ebpf.Map `ebpf:"flows"`
-	FormerIdentities  *ebpf.Map `ebpf:"former_identities"`
-	Fragmented        *ebpf.Map `ebpf:"fragmented"`
-	Frontends         *ebpf.Map `ebpf:"frontends"`
-	GatewayIps        *ebpf.Map `ebpf:"gateway_ips"`
-	GatewayListeners  *ebpf.Map `ebpf:"gateway_listeners"`
-	GatewayPortsSlot  *ebpf.Map `ebpf:"gateway_ports_slot"`
-	HandoverStage     *ebpf.Map `ebpf:"handover_stage"`
-	HiddenSockets     *ebpf.Map `ebpf:"hidden_sockets"`
-	Intercepts        *ebpf.Map `ebpf:"intercepts"`
-	L7Addresses       *ebpf.Map `ebpf:"l7_addresses"`
-	L7Listeners       *ebpf.Map `ebpf:"l7_listeners"`
-	L7Targets         *ebpf.Map `ebpf:"l7_targets"`
-	Learned           *ebpf.Map `ebpf:"learned"`
-	LearnedCounts     *ebpf.Map `ebpf:"learned_counts"`
-	Maglev            *ebpf.Map `ebpf:"maglev"`
-	MapLosses         *ebpf.Map `ebpf:"map_losses"`
-	MasqueradeIps     *ebpf.Map `ebpf:"masquerade_ips"`
-	Masquerades       *ebpf.Map `ebpf:"masquerades"`
-	MoverProgram      *ebpf.Map `ebpf:"mover_program"`
-	Nat               *ebpf.Map `ebpf:"nat"`
-	NativeCache       *ebpf.Map `ebpf:"native_cache"`
-	NativeMessages    *ebpf.Map `ebpf:"native_messages"`
-	NativePaths       *ebpf.Map `ebpf:"native_paths"`
-	NativeSources     *ebpf.Map `ebpf:"native_sources"`
-	NodeActivity      *ebpf.Map `ebpf:"node_activity"`
-	Nodes             *ebpf.Map `ebpf:"nodes"`
-	OpenPorts         *ebpf.Map `ebpf:"open_ports"`
-	Origins           *ebpf.Map `ebpf:"origins"`
-	OutsideFrontends  *ebpf.Map `ebpf:"outside_frontends"`
-	OwnAddresses      *ebpf.Map `ebpf:"own_addresses"`
-	ParkedPackets     *ebpf.Map `ebpf:"parked_packets"`
-	PeerExportsSlot   *ebpf.Map `ebpf:"peer_exports_slot"`
-	PeerScopes        *ebpf.Map `ebpf:"peer_scopes"`
-	PodLinks          *ebpf.Map `ebpf:"pod_links"`
-	PolicyCache       *ebpf.Map `ebpf:"policy_cache"`
-	PolicyEpoch       *ebpf.Map `ebpf:"policy_epoch"`
-	PolicyPrograms    *ebpf.Map `ebpf:"policy_programs"`
-	PolicySockets     *ebpf.Map `ebpf:"policy_sockets"`
-	Scratch           *ebpf.Map `ebpf:"scratch"`
-	SentPackets       *ebpf.Map `ebpf:"sent_packets"`
-	Services          *ebpf.Map `ebpf:"services"`
-	SessionsSlot      *ebpf.Map `ebpf:"sessions_slot"`
-	Sightings         *ebpf.Map `ebpf:"sightings"`
-	Slots             *ebpf.Map `ebpf:"slots"`
-	SocketBackends    *ebpf.Map `ebpf:"socket_backends"`
-	Sources           *ebpf.Map `ebpf:"sources"`
-	Splits            *ebpf.Map `ebpf:"splits"`
-	TcpPeers          *ebpf.Map `ebpf:"tcp_peers"`
-	Translations      *ebpf.Map `ebpf:"translations"`
-	UdpPeers          *ebpf.Map `ebpf:"udp_peers"`
-	UdpShares         *ebpf.Map `ebpf:"udp_shares"`
-	UnderlayFragments *ebpf.Map `ebpf:"underlay_fragments"`
-	Unmasqueraded     *ebpf.Map `ebpf:"unmasqueraded"`
+	CutWork     *ebpf.Map `ebpf:"cut_work"`
+	Early       *ebpf.Map `ebpf:"early"`
+	NativeCache *ebpf.Map `ebpf:"native_cache"`
 }
 
 func (m *overlayMaps) Close() error {
 	return _OverlayClose(
-		m.AddressLeases,
-		m.Addresses,
-		m.AliasRanges,
-		m.Aliases,
-		m.Attempts,
-		m.Backends,
-		m.BalancerProgram,
-		m.ClusterSlotsSlot,
-		m.CompactPeers,
-		m.ConnHolders,
-		m.ConnLedgers,
-		m.ConnMoreMasq,
-		m.ConnMoreNat,
-		m.ConnRejections,
-		m.ConnSettings,
 		m.CutWork,
-		m.Drops,
-		m.DualPeersSlot,
 		m.Early,
-		m.EchoAnswers,
-		m.Endpoints,
-		m.FlowCounters,
-		m.FlowDatagrams,
-		m.FlowEvents,
-		m.FlowLimits,
-		m.FlowTable,
-		m.Flows,
-		m.FormerIdentities,
-		m.Fragmented,
-		m.Frontends,
-		m.GatewayIps,
-		m.GatewayListeners,
-		m.GatewayPortsSlot,
-		m.HandoverStage,
-		m.HiddenSockets,
-		m.Intercepts,
-		m.L7Addresses,
-		m.L7Listeners,
-		m.L7Targets,
-		m.Learned,
-		m.LearnedCounts,
-		m.Maglev,
-		m.MapLosses,
-		m.MasqueradeIps,
-		m.Masquerades,
-		m.MoverProgram,
-		m.Nat,
 		m.NativeCache,
-		m.NativeMessages,
-		m.NativePaths,
-		m.NativeSources,
-		m.NodeActivity,
-		m.Nodes,
-		m.OpenPorts,
-		m.Origins,
-		m.OutsideFrontends,
-		m.OwnAddresses,
-		m.ParkedPackets,
-		m.PeerExportsSlot,
-		m.PeerScopes,
-		m.PodLinks,
-		m.PolicyCache,
-		m.PolicyEpoch,
-		m.PolicyPrograms,
-		m.PolicySockets,
-		m.Scratch,
-		m.SentPackets,
-		m.Services,
-		m.SessionsSlot,
-		m.Sightings,
-		m.Slots,
-		m.SocketBackends,
-		m.Sources,
-		m.Splits,
-		m.TcpPeers,
-		m.Translations,
-		m.UdpPeers,
-		m.UdpShares,
-		m.UnderlayFragments,
-		m.Unmasqueraded,
 	)
 }
 
@@ -483,33 +121,6 @@ func (m *overlayMaps) Close() error {
 //
 // It can be passed to loadOverlayObjects or ebpf.CollectionSpec.LoadAndAssign.
 type overlayVariables struct {
-	BesideCilium      *ebpf.Variable `ebpf:"beside_cilium"`
-	ChainedCluster    *ebpf.Variable `ebpf:"chained_cluster"`
-	ClusterSlotsTypes *ebpf.Variable `ebpf:"cluster_slots_types"`
-	ConnNumbers       *ebpf.Variable `ebpf:"conn_numbers"`
-	DualPeersTypes    *ebpf.Variable `ebpf:"dual_peers_types"`
-	FlowsEnabled      *ebpf.Variable `ebpf:"flows_enabled"`
-	GatewayPortsTypes *ebpf.Variable `ebpf:"gateway_ports_types"`
-	GatewayUid        *ebpf.Variable `ebpf:"gateway_uid"`
-	Handover          *ebpf.Variable `ebpf:"handover"`
-	JoinedHost        *ebpf.Variable `ebpf:"joined_host"`
-	LazyIndex         *ebpf.Variable `ebpf:"lazy_index"`
-	Masquerading      *ebpf.Variable `ebpf:"masquerading"`
-	NativeIfindex     *ebpf.Variable `ebpf:"native_ifindex"`
-	NoTransit         *ebpf.Variable `ebpf:"no_transit"`
-	NodeAddress       *ebpf.Variable `ebpf:"node_address"`
-	NodeNamespace     *ebpf.Variable `ebpf:"node_namespace"`
-	NodeOther         *ebpf.Variable `ebpf:"node_other"`
-	NumberedCluster   *ebpf.Variable `ebpf:"numbered_cluster"`
-	OwnCluster        *ebpf.Variable `ebpf:"own_cluster"`
-	PeerExportsTypes  *ebpf.Variable `ebpf:"peer_exports_types"`
-	PodSideAddress    *ebpf.Variable `ebpf:"pod_side_address"`
-	PodSideOther      *ebpf.Variable `ebpf:"pod_side_other"`
-	ScratchKeys       *ebpf.Variable `ebpf:"scratch_keys"`
-	SessionsTypes     *ebpf.Variable `ebpf:"sessions_types"`
-	TunnelIfindex     *ebpf.Variable `ebpf:"tunnel_ifindex"`
-	UnderlayIfindex   *ebpf.Variable `ebpf:"underlay_ifindex"`
-	VxlanPort         *ebpf.Variable `ebpf:"vxlan_port"`
 }
 
 // overlayPrograms contains all programs after they have been loaded into the kernel.

@@ -16,107 +16,8 @@ import (
 //
 // Used for safe lookups in a Collection or CollectionSpec.
 const (
-	podMapAddresses         = "addresses"
-	podMapAliasRanges       = "alias_ranges"
-	podMapAliases           = "aliases"
-	podMapAttempts          = "attempts"
-	podMapBackends          = "backends"
-	podMapBalancerProgram   = "balancer_program"
-	podMapClusterSlotsSlot  = "cluster_slots_slot"
-	podMapConnHolders       = "conn_holders"
-	podMapConnLedgers       = "conn_ledgers"
-	podMapConnMoreMasq      = "conn_more_masq"
-	podMapConnMoreNat       = "conn_more_nat"
-	podMapConnRejections    = "conn_rejections"
-	podMapConnSettings      = "conn_settings"
-	podMapDrops             = "drops"
-	podMapDualPeersSlot     = "dual_peers_slot"
-	podMapEchoAnswers       = "echo_answers"
-	podMapEndpoints         = "endpoints"
-	podMapFlowCounters      = "flow_counters"
-	podMapFlowDatagrams     = "flow_datagrams"
-	podMapFlowEvents        = "flow_events"
-	podMapFlowLimits        = "flow_limits"
-	podMapFlowTable         = "flow_table"
-	podMapFlows             = "flows"
-	podMapFormerIdentities  = "former_identities"
-	podMapFragmented        = "fragmented"
-	podMapFrontends         = "frontends"
-	podMapGatewayAnnounced  = "gateway_announced"
-	podMapGatewayIps        = "gateway_ips"
-	podMapGatewayListeners  = "gateway_listeners"
-	podMapGatewayPortsSlot  = "gateway_ports_slot"
-	podMapHandoverStage     = "handover_stage"
-	podMapHiddenSockets     = "hidden_sockets"
-	podMapL7Addresses       = "l7_addresses"
-	podMapL7Listeners       = "l7_listeners"
-	podMapL7Targets         = "l7_targets"
-	podMapLearned           = "learned"
-	podMapLeftNeighbors     = "left_neighbors"
-	podMapMaglev            = "maglev"
-	podMapMasqueradeIps     = "masquerade_ips"
-	podMapMasquerades       = "masquerades"
-	podMapMoverProgram      = "mover_program"
-	podMapNat               = "nat"
-	podMapNativeCache       = "native_cache"
-	podMapNativeMessages    = "native_messages"
-	podMapNativePaths       = "native_paths"
-	podMapNativeSources     = "native_sources"
-	podMapNodeActivity      = "node_activity"
-	podMapNodes             = "nodes"
-	podMapOrigins           = "origins"
-	podMapOutsideFrontends  = "outside_frontends"
-	podMapOwnAddresses      = "own_addresses"
-	podMapPeerExportsSlot   = "peer_exports_slot"
-	podMapPeerScopes        = "peer_scopes"
-	podMapPodLinks          = "pod_links"
-	podMapPolicyCache       = "policy_cache"
-	podMapPolicyEpoch       = "policy_epoch"
-	podMapPolicyPrograms    = "policy_programs"
-	podMapPolicySockets     = "policy_sockets"
-	podMapScratch           = "scratch"
-	podMapSentPackets       = "sent_packets"
-	podMapServices          = "services"
-	podMapSessionsSlot      = "sessions_slot"
-	podMapSightings         = "sightings"
-	podMapSlots             = "slots"
-	podMapSocketBackends    = "socket_backends"
-	podMapSources           = "sources"
-	podMapSplits            = "splits"
-	podMapTcpPeers          = "tcp_peers"
-	podMapTranslations      = "translations"
-	podMapUdpPeers          = "udp_peers"
-	podMapUdpShares         = "udp_shares"
-	podMapUnderlayFragments = "underlay_fragments"
-	podMapUnmasqueraded     = "unmasqueraded"
-	podProgFromPod          = "from_pod"
-	podVarBesideCilium      = "beside_cilium"
-	podVarChainedCluster    = "chained_cluster"
-	podVarClusterSlotsTypes = "cluster_slots_types"
-	podVarConnNumbers       = "conn_numbers"
-	podVarDualPeersTypes    = "dual_peers_types"
-	podVarFlowsEnabled      = "flows_enabled"
-	podVarGatewayPortsTypes = "gateway_ports_types"
-	podVarGatewayUid        = "gateway_uid"
-	podVarHandover          = "handover"
-	podVarJiffiesPerSecond  = "jiffies_per_second"
-	podVarLazyIndex         = "lazy_index"
-	podVarMasqueradePodMtu  = "masquerade_pod_mtu"
-	podVarMasquerading      = "masquerading"
-	podVarNativeIfindex     = "native_ifindex"
-	podVarNodeAddress       = "node_address"
-	podVarNodeNamespace     = "node_namespace"
-	podVarNodeOther         = "node_other"
-	podVarNumberedCluster   = "numbered_cluster"
-	podVarOwnCluster        = "own_cluster"
-	podVarPeerExportsTypes  = "peer_exports_types"
-	podVarPodSideAddress    = "pod_side_address"
-	podVarPodSideOther      = "pod_side_other"
-	podVarScratchKeys       = "scratch_keys"
-	podVarSessionsTypes     = "sessions_types"
-	podVarTunnelIfindex     = "tunnel_ifindex"
-	podVarUnderlayIfindex   = "underlay_ifindex"
-	podVarVxlanPort         = "vxlan_port"
+	podMapNativeCache = "native_cache"
+	podProgFromPod    = "from_pod"
 )
 
 // loadPod returns the embedded CollectionSpec for pod.
@@ -168,112 +69,13 @@ type podProgramSpecs struct {
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type podMapSpecs struct {
-	Addresses         *ebpf.MapSpec `ebpf:"addresses"`
-	AliasRanges       *ebpf.MapSpec `ebpf:"alias_ranges"`
-	Aliases           *ebpf.MapSpec `ebpf:"aliases"`
-	Attempts          *ebpf.MapSpec `ebpf:"attempts"`
-	Backends          *ebpf.MapSpec `ebpf:"backends"`
-	BalancerProgram   *ebpf.MapSpec `ebpf:"balancer_program"`
-	ClusterSlotsSlot  *ebpf.MapSpec `ebpf:"cluster_slots_slot"`
-	ConnHolders       *ebpf.MapSpec `ebpf:"conn_holders"`
-	ConnLedgers       *ebpf.MapSpec `ebpf:"conn_ledgers"`
-	ConnMoreMasq      *ebpf.MapSpec `ebpf:"conn_more_masq"`
-	ConnMoreNat       *ebpf.MapSpec `ebpf:"conn_more_nat"`
-	ConnRejections    *ebpf.MapSpec `ebpf:"conn_rejections"`
-	ConnSettings      *ebpf.MapSpec `ebpf:"conn_settings"`
-	Drops             *ebpf.MapSpec `ebpf:"drops"`
-	DualPeersSlot     *ebpf.MapSpec `ebpf:"dual_peers_slot"`
-	EchoAnswers       *ebpf.MapSpec `ebpf:"echo_answers"`
-	Endpoints         *ebpf.MapSpec `ebpf:"endpoints"`
-	FlowCounters      *ebpf.MapSpec `ebpf:"flow_counters"`
-	FlowDatagrams     *ebpf.MapSpec `ebpf:"flow_datagrams"`
-	FlowEvents        *ebpf.MapSpec `ebpf:"flow_events"`
-	FlowLimits        *ebpf.MapSpec `ebpf:"flow_limits"`
-	FlowTable         *ebpf.MapSpec `ebpf:"flow_table"`
-	Flows             *ebpf.MapSpec `ebpf:"flows"`
-	FormerIdentities  *ebpf.MapSpec `ebpf:"former_identities"`
-	Fragmented        *ebpf.MapSpec `ebpf:"fragmented"`
-	Frontends         *ebpf.MapSpec `ebpf:"frontends"`
-	GatewayAnnounced  *ebpf.MapSpec `ebpf:"gateway_announced"`
-	GatewayIps        *ebpf.MapSpec `ebpf:"gateway_ips"`
-	GatewayListeners  *ebpf.MapSpec `ebpf:"gateway_listeners"`
-	GatewayPortsSlot  *ebpf.MapSpec `ebpf:"gateway_ports_slot"`
-	HandoverStage     *ebpf.MapSpec `ebpf:"handover_stage"`
-	HiddenSockets     *ebpf.MapSpec `ebpf:"hidden_sockets"`
-	L7Addresses       *ebpf.MapSpec `ebpf:"l7_addresses"`
-	L7Listeners       *ebpf.MapSpec `ebpf:"l7_listeners"`
-	L7Targets         *ebpf.MapSpec `ebpf:"l7_targets"`
-	Learned           *ebpf.MapSpec `ebpf:"learned"`
-	LeftNeighbors     *ebpf.MapSpec `ebpf:"left_neighbors"`
-	Maglev            *ebpf.MapSpec `ebpf:"maglev"`
-	MasqueradeIps     *ebpf.MapSpec `ebpf:"masquerade_ips"`
-	Masquerades       *ebpf.MapSpec `ebpf:"masquerades"`
-	MoverProgram      *ebpf.MapSpec `ebpf:"mover_program"`
-	Nat               *ebpf.MapSpec `ebpf:"nat"`
-	NativeCache       *ebpf.MapSpec `ebpf:"native_cache"`
-	NativeMessages    *ebpf.MapSpec `ebpf:"native_messages"`
-	NativePaths       *ebpf.MapSpec `ebpf:"native_paths"`
-	NativeSources     *ebpf.MapSpec `ebpf:"native_sources"`
-	NodeActivity      *ebpf.MapSpec `ebpf:"node_activity"`
-	Nodes             *ebpf.MapSpec `ebpf:"nodes"`
-	Origins           *ebpf.MapSpec `ebpf:"origins"`
-	OutsideFrontends  *ebpf.MapSpec `ebpf:"outside_frontends"`
-	OwnAddresses      *ebpf.MapSpec `ebpf:"own_addresses"`
-	PeerExportsSlot   *ebpf.MapSpec `ebpf:"peer_exports_slot"`
-	PeerScopes        *ebpf.MapSpec `ebpf:"peer_scopes"`
-	PodLinks          *ebpf.MapSpec `ebpf:"pod_links"`
-	PolicyCache       *ebpf.MapSpec `ebpf:"policy_cache"`
-	PolicyEpoch       *ebpf.MapSpec `ebpf:"policy_epoch"`
-	PolicyPrograms    *ebpf.MapSpec `ebpf:"policy_programs"`
-	PolicySockets     *ebpf.MapSpec `ebpf:"policy_sockets"`
-	Scratch           *ebpf.MapSpec `ebpf:"scratch"`
-	SentPackets       *ebpf.MapSpec `ebpf:"sent_packets"`
-	Services          *ebpf.MapSpec `ebpf:"services"`
-	SessionsSlot      *ebpf.MapSpec `ebpf:"sessions_slot"`
-	Sightings         *ebpf.MapSpec `ebpf:"sightings"`
-	Slots             *ebpf.MapSpec `ebpf:"slots"`
-	SocketBackends    *ebpf.MapSpec `ebpf:"socket_backends"`
-	Sources           *ebpf.MapSpec `ebpf:"sources"`
-	Splits            *ebpf.MapSpec `ebpf:"splits"`
-	TcpPeers          *ebpf.MapSpec `ebpf:"tcp_peers"`
-	Translations      *ebpf.MapSpec `ebpf:"translations"`
-	UdpPeers          *ebpf.MapSpec `ebpf:"udp_peers"`
-	UdpShares         *ebpf.MapSpec `ebpf:"udp_shares"`
-	UnderlayFragments *ebpf.MapSpec `ebpf:"underlay_fragments"`
-	Unmasqueraded     *ebpf.MapSpec `ebpf:"unmasqueraded"`
+	NativeCache *ebpf.MapSpec `ebpf:"native_cache"`
 }
 
 // podVariableSpecs contains global variables before they are loaded into the kernel.
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type podVariableSpecs struct {
-	BesideCilium      *ebpf.VariableSpec `ebpf:"beside_cilium"`
-	ChainedCluster    *ebpf.VariableSpec `ebpf:"chained_cluster"`
-	ClusterSlotsTypes *ebpf.VariableSpec `ebpf:"cluster_slots_types"`
-	ConnNumbers       *ebpf.VariableSpec `ebpf:"conn_numbers"`
-	DualPeersTypes    *ebpf.VariableSpec `ebpf:"dual_peers_types"`
-	FlowsEnabled      *ebpf.VariableSpec `ebpf:"flows_enabled"`
-	GatewayPortsTypes *ebpf.VariableSpec `ebpf:"gateway_ports_types"`
-	GatewayUid        *ebpf.VariableSpec `ebpf:"gateway_uid"`
-	Handover          *ebpf.VariableSpec `ebpf:"handover"`
-	JiffiesPerSecond  *ebpf.VariableSpec `ebpf:"jiffies_per_second"`
-	LazyIndex         *ebpf.VariableSpec `ebpf:"lazy_index"`
-	MasqueradePodMtu  *ebpf.VariableSpec `ebpf:"masquerade_pod_mtu"`
-	Masquerading      *ebpf.VariableSpec `ebpf:"masquerading"`
-	NativeIfindex     *ebpf.VariableSpec `ebpf:"native_ifindex"`
-	NodeAddress       *ebpf.VariableSpec `ebpf:"node_address"`
-	NodeNamespace     *ebpf.VariableSpec `ebpf:"node_namespace"`
-	NodeOther         *ebpf.VariableSpec `ebpf:"node_other"`
-	NumberedCluster   *ebpf.VariableSpec `ebpf:"numbered_cluster"`
-	OwnCluster        *ebpf.VariableSpec `ebpf:"own_cluster"`
-	PeerExportsTypes  *ebpf.VariableSpec `ebpf:"peer_exports_types"`
-	PodSideAddress    *ebpf.VariableSpec `ebpf:"pod_side_address"`
-	PodSideOther      *ebpf.VariableSpec `ebpf:"pod_side_other"`
-	ScratchKeys       *ebpf.VariableSpec `ebpf:"scratch_keys"`
-	SessionsTypes     *ebpf.VariableSpec `ebpf:"sessions_types"`
-	TunnelIfindex     *ebpf.VariableSpec `ebpf:"tunnel_ifindex"`
-	UnderlayIfindex   *ebpf.VariableSpec `ebpf:"underlay_ifindex"`
-	VxlanPort         *ebpf.VariableSpec `ebpf:"vxlan_port"`
 }
 
 // podObjects contains all objects after they have been loaded into the kernel.
@@ -296,156 +98,12 @@ func (o *podObjects) Close() error {
 //
 // It can be passed to loadPodObjects or ebpf.CollectionSpec.LoadAndAssign.
 type podMaps struct {
-	Addresses         *ebpf.Map `ebpf:"addresses"`
-	AliasRanges       *ebpf.Map `ebpf:"alias_ranges"`
-	Aliases           *ebpf.Map `ebpf:"aliases"`
-	Attempts          *ebpf.Map `ebpf:"attempts"`
-	Backends          *ebpf.Map `ebpf:"backends"`
-	BalancerProgram   *ebpf.Map `ebpf:"balancer_program"`
-	ClusterSlotsSlot  *ebpf.Map `ebpf:"cluster_slots_slot"`
-	ConnHolders       *ebpf.Map `ebpf:"conn_holders"`
-	ConnLedgers       *ebpf.Map `ebpf:"conn_ledgers"`
-	ConnMoreMasq      *ebpf.Map `ebpf:"conn_more_masq"`
-	ConnMoreNat       *ebpf.Map `ebpf:"conn_more_nat"`
-	ConnRejections    *ebpf.Map `ebpf:"conn_rejections"`
-	ConnSettings      *ebpf.Map `ebpf:"conn_settings"`
-	Drops             *ebpf.Map `ebpf:"drops"`
-	DualPeersSlot     *ebpf.Map `ebpf:"dual_peers_slot"`
-	EchoAnswers       *ebpf.Map `ebpf:"echo_answers"`
-	Endpoints         *ebpf.Map `ebpf:"endpoints"`
-	FlowCounters      *ebpf.Map `ebpf:"flow_counters"`
-	FlowDatagrams     *ebpf.Map `ebpf:"flow_datagrams"`
-	FlowEvents        *ebpf.Map `ebpf:"flow_events"`
-	FlowLimits        *ebpf.Map `ebpf:"flow_limits"`
-	FlowTable         *ebpf.Map `ebpf:"flow_table"`
-	Flows             *ebpf.Map `ebpf:"flows"`
-	FormerIdentities  *ebpf.Map `ebpf:"former_identities"`
-	Fragmented        *ebpf.Map `ebpf:"fragmented"`
-	Frontends         *ebpf.Map `ebpf:"frontends"`
-	GatewayAnnounced  *ebpf.Map `ebpf:"gateway_announced"`
-	GatewayIps        *ebpf.Map `ebpf:"gateway_ips"`
-	GatewayListeners  *ebpf.Map `ebpf:"gateway_listeners"`
-	GatewayPortsSlot  *ebpf.Map `ebpf:"gateway_ports_slot"`
-	HandoverStage     *ebpf.Map `ebpf:"handover_stage"`
-	HiddenSockets     *ebpf.Map `ebpf:"hidden_sockets"`
-	L7Addresses       *ebpf.Map `ebpf:"l7_addresses"`
-	L7Listeners       *ebpf.Map `ebpf:"l7_listeners"`
-	L7Targets         *ebpf.Map `ebpf:"l7_targets"`
-	Learned           *ebpf.Map `ebpf:"learned"`
-	LeftNeighbors     *ebpf.Map `ebpf:"left_neighbors"`
-	Maglev            *ebpf.Map `ebpf:"maglev"`
-	MasqueradeIps     *ebpf.Map `ebpf:"masquerade_ips"`
-	Masquerades       *ebpf.Map `ebpf:"masquerades"`
-	MoverProgram      *ebpf.Map `ebpf:"mover_program"`
-	Nat               *ebpf.Map `ebpf:"nat"`
-	NativeCache       *ebpf.Map `ebpf:"native_cache"`
-	NativeMessages    *ebpf.Map `ebpf:"native_messages"`
-	NativePaths       *ebpf.Map `ebpf:"native_paths"`
-	NativeSources     *ebpf.Map `ebpf:"native_sources"`
-	NodeActivity      *ebpf.Map `ebpf:"node_activity"`
-	Nodes             *ebpf.Map `ebpf:"nodes"`
-	Origins           *ebpf.Map `ebpf:"origins"`
-	OutsideFrontends  *ebpf.Map `ebpf:"outside_frontends"`
-	OwnAddresses      *ebpf.Map `ebpf:"own_addresses"`
-	PeerExportsSlot   *ebpf.Map `ebpf:"peer_exports_slot"`
-	PeerScopes        *ebpf.Map `ebpf:"peer_scopes"`
-	PodLinks          *ebpf.Map `ebpf:"pod_links"`
-	PolicyCache       *ebpf.Map `ebpf:"policy_cache"`
-	PolicyEpoch       *ebpf.Map `ebpf:"policy_epoch"`
-	PolicyPrograms    *ebpf.Map `ebpf:"policy_programs"`
-	PolicySockets     *ebpf.Map `ebpf:"policy_sockets"`
-	Scratch           *ebpf.Map `ebpf:"scratch"`
-	SentPackets       *ebpf.Map `ebpf:"sent_packets"`
-	Services          *ebpf.Map `ebpf:"services"`
-	SessionsSlot      *ebpf.Map `ebpf:"sessions_slot"`
-	Sightings         *ebpf.Map `ebpf:"sightings"`
-	Slots             *ebpf.Map `ebpf:"slots"`
-	SocketBackends    *ebpf.Map `ebpf:"socket_backends"`
-	Sources           *ebpf.Map `ebpf:"sources"`
-	Splits            *ebpf.Map `ebpf:"splits"`
-	TcpPeers          *ebpf.Map `ebpf:"tcp_peers"`
-	Translations      *ebpf.Map `ebpf:"translations"`
-	UdpPeers          *ebpf.Map `ebpf:"udp_peers"`
-	UdpShares         *ebpf.Map `ebpf:"udp_shares"`
-	UnderlayFragments *ebpf.Map `ebpf:"underlay_fragments"`
-	Unmasqueraded     *ebpf.Map `ebpf:"unmasqueraded"`
+	NativeCache *ebpf.Map `ebpf:"native_cache"`
 }
 
 func (m *podMaps) Close() error {
 	return _PodClose(
-		m.Addresses,
-		m.AliasRanges,
-		m.Aliases,
-		m.Attempts,
-		m.Backends,
-		m.BalancerProgram,
-		m.ClusterSlotsSlot,
-		m.ConnHolders,
-		m.ConnLedgers,
-		m.ConnMoreMasq,
-		m.ConnMoreNat,
-		m.ConnRejections,
-		m.ConnSettings,
-		m.Drops,
-		m.DualPeersSlot,
-		m.EchoAnswers,
-		m.Endpoints,
-		m.FlowCounters,
-		m.FlowDatagrams,
-		m.FlowEvents,
-		m.FlowLimits,
-		m.FlowTable,
-		m.Flows,
-		m.FormerIdentities,
-		m.Fragmented,
-		m.Frontends,
-		m.GatewayAnnounced,
-		m.GatewayIps,
-		m.GatewayListeners,
-		m.GatewayPortsSlot,
-		m.HandoverStage,
-		m.HiddenSockets,
-		m.L7Addresses,
-		m.L7Listeners,
-		m.L7Targets,
-		m.Learned,
-		m.LeftNeighbors,
-		m.Maglev,
-		m.MasqueradeIps,
-		m.Masquerades,
-		m.MoverProgram,
-		m.Nat,
 		m.NativeCache,
-		m.NativeMessages,
-		m.NativePaths,
-		m.NativeSources,
-		m.NodeActivity,
-		m.Nodes,
-		m.Origins,
-		m.OutsideFrontends,
-		m.OwnAddresses,
-		m.PeerExportsSlot,
-		m.PeerScopes,
-		m.PodLinks,
-		m.PolicyCache,
-		m.PolicyEpoch,
-		m.PolicyPrograms,
-		m.PolicySockets,
-		m.Scratch,
-		m.SentPackets,
-		m.Services,
-		m.SessionsSlot,
-		m.Sightings,
-		m.Slots,
-		m.SocketBackends,
-		m.Sources,
-		m.Splits,
-		m.TcpPeers,
-		m.Translations,
-		m.UdpPeers,
-		m.UdpShares,
-		m.UnderlayFragments,
-		m.Unmasqueraded,
 	)
 }
 
@@ -453,33 +111,6 @@ func (m *podMaps) Close() error {
 //
 // It can be passed to loadPodObjects or ebpf.CollectionSpec.LoadAndAssign.
 type podVariables struct {
-	BesideCilium      *ebpf.Variable `ebpf:"beside_cilium"`
-	ChainedCluster    *ebpf.Variable `ebpf:"chained_cluster"`
-	ClusterSlotsTypes *ebpf.Variable `ebpf:"cluster_slots_types"`
-	ConnNumbers       *ebpf.Variable `ebpf:"conn_numbers"`
-	DualPeersTypes    *ebpf.Variable `ebpf:"dual_peers_types"`
-	FlowsEnabled      *ebpf.Variable `ebpf:"flows_enabled"`
-	GatewayPortsTypes *ebpf.Variable `ebpf:"gateway_ports_types"`
-	GatewayUid        *ebpf.Variable `ebpf:"gateway_uid"`
-	Handover          *ebpf.Variable `ebpf:"handover"`
-	JiffiesPerSecond  *ebpf.Variable `ebpf:"jiffies_per_second"`
-	LazyIndex         *ebpf.Variable `ebpf:"lazy_index"`
-	MasqueradePodMtu  *ebpf.Variable `ebpf:"masquerade_pod_mtu"`
-	Masquerading      *ebpf.Variable `ebpf:"masquerading"`
-	NativeIfindex     *ebpf.Variable `ebpf:"native_ifindex"`
-	NodeAddress       *ebpf.Variable `ebpf:"node_address"`
-	NodeNamespace     *ebpf.Variable `ebpf:"node_namespace"`
-	NodeOther         *ebpf.Variable `ebpf:"node_other"`
-	NumberedCluster   *ebpf.Variable `ebpf:"numbered_cluster"`
-	OwnCluster        *ebpf.Variable `ebpf:"own_cluster"`
-	PeerExportsTypes  *ebpf.Variable `ebpf:"peer_exports_types"`
-	PodSideAddress    *ebpf.Variable `ebpf:"pod_side_address"`
-	PodSideOther      *ebpf.Variable `ebpf:"pod_side_other"`
-	ScratchKeys       *ebpf.Variable `ebpf:"scratch_keys"`
-	SessionsTypes     *ebpf.Variable `ebpf:"sessions_types"`
-	TunnelIfindex     *ebpf.Variable `ebpf:"tunnel_ifindex"`
-	UnderlayIfindex   *ebpf.Variable `ebpf:"underlay_ifindex"`
-	VxlanPort         *ebpf.Variable `ebpf:"vxlan_port"`
 }
 
 // podPrograms contains all programs after they have been loaded into the kernel.

@@ -16,44 +16,19 @@ import (
 //
 // Used for safe lookups in a Collection or CollectionSpec.
 const (
-	policySweepMapAddresses          = "addresses"
-	policySweepMapBackends           = "backends"
-	policySweepMapConnHolders        = "conn_holders"
-	policySweepMapConnLedgers        = "conn_ledgers"
-	policySweepMapConnMoreDetour     = "conn_more_detour"
-	policySweepMapConnMoreNat        = "conn_more_nat"
-	policySweepMapConnMorePolicy     = "conn_more_policy"
-	policySweepMapConnRejections     = "conn_rejections"
-	policySweepMapConnSettings       = "conn_settings"
-	policySweepMapDrops              = "drops"
-	policySweepMapEndpoints          = "endpoints"
-	policySweepMapFragmented         = "fragmented"
-	policySweepMapFrontends          = "frontends"
-	policySweepMapLearned            = "learned"
-	policySweepMapNat                = "nat"
-	policySweepMapNodes              = "nodes"
-	policySweepMapPolicyClasses      = "policy_classes"
-	policySweepMapPolicyConns        = "policy_conns"
-	policySweepMapPolicyDetoursSlot  = "policy_detours_slot"
-	policySweepMapPolicyNamedSlot    = "policy_named_slot"
-	policySweepMapPolicyPeers        = "policy_peers"
-	policySweepMapPolicyPodCidrs     = "policy_pod_cidrs"
-	policySweepMapPolicyRanges       = "policy_ranges"
-	policySweepMapPolicyRules        = "policy_rules"
-	policySweepMapPolicySubjects     = "policy_subjects"
-	policySweepMapScratch            = "scratch"
-	policySweepMapServices           = "services"
-	policySweepMapSlots              = "slots"
-	policySweepProgSweepConnection   = "sweep_connection"
-	policySweepProgSweepRedirect     = "sweep_redirect"
-	policySweepVarChainedCluster     = "chained_cluster"
-	policySweepVarConnNumbers        = "conn_numbers"
-	policySweepVarLazyIndex          = "lazy_index"
-	policySweepVarOwnCluster         = "own_cluster"
-	policySweepVarPolicyDetoursTypes = "policy_detours_types"
-	policySweepVarPolicyNamedTypes   = "policy_named_types"
-	policySweepVarRequest            = "request"
-	policySweepVarScratchKeys        = "scratch_keys"
+	policySweepMapConnMoreDetour    = "conn_more_detour"
+	policySweepMapConnMorePolicy    = "conn_more_policy"
+	policySweepMapPolicyClasses     = "policy_classes"
+	policySweepMapPolicyConns       = "policy_conns"
+	policySweepMapPolicyDetoursSlot = "policy_detours_slot"
+	policySweepMapPolicyNamedSlot   = "policy_named_slot"
+	policySweepMapPolicyPeers       = "policy_peers"
+	policySweepMapPolicyPodCidrs    = "policy_pod_cidrs"
+	policySweepMapPolicyRanges      = "policy_ranges"
+	policySweepMapPolicyRules       = "policy_rules"
+	policySweepMapPolicySubjects    = "policy_subjects"
+	policySweepProgSweepConnection  = "sweep_connection"
+	policySweepProgSweepRedirect    = "sweep_redirect"
 )
 
 // loadPolicySweep returns the embedded CollectionSpec for policySweep.
@@ -106,22 +81,8 @@ type policySweepProgramSpecs struct {
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type policySweepMapSpecs struct {
-	Addresses         *ebpf.MapSpec `ebpf:"addresses"`
-	Backends          *ebpf.MapSpec `ebpf:"backends"`
-	ConnHolders       *ebpf.MapSpec `ebpf:"conn_holders"`
-	ConnLedgers       *ebpf.MapSpec `ebpf:"conn_ledgers"`
 	ConnMoreDetour    *ebpf.MapSpec `ebpf:"conn_more_detour"`
-	ConnMoreNat       *ebpf.MapSpec `ebpf:"conn_more_nat"`
 	ConnMorePolicy    *ebpf.MapSpec `ebpf:"conn_more_policy"`
-	ConnRejections    *ebpf.MapSpec `ebpf:"conn_rejections"`
-	ConnSettings      *ebpf.MapSpec `ebpf:"conn_settings"`
-	Drops             *ebpf.MapSpec `ebpf:"drops"`
-	Endpoints         *ebpf.MapSpec `ebpf:"endpoints"`
-	Fragmented        *ebpf.MapSpec `ebpf:"fragmented"`
-	Frontends         *ebpf.MapSpec `ebpf:"frontends"`
-	Learned           *ebpf.MapSpec `ebpf:"learned"`
-	Nat               *ebpf.MapSpec `ebpf:"nat"`
-	Nodes             *ebpf.MapSpec `ebpf:"nodes"`
 	PolicyClasses     *ebpf.MapSpec `ebpf:"policy_classes"`
 	PolicyConns       *ebpf.MapSpec `ebpf:"policy_conns"`
 	PolicyDetoursSlot *ebpf.MapSpec `ebpf:"policy_detours_slot"`
@@ -131,23 +92,12 @@ type policySweepMapSpecs struct {
 	PolicyRanges      *ebpf.MapSpec `ebpf:"policy_ranges"`
 	PolicyRules       *ebpf.MapSpec `ebpf:"policy_rules"`
 	PolicySubjects    *ebpf.MapSpec `ebpf:"policy_subjects"`
-	Scratch           *ebpf.MapSpec `ebpf:"scratch"`
-	Services          *ebpf.MapSpec `ebpf:"services"`
-	Slots             *ebpf.MapSpec `ebpf:"slots"`
 }
 
 // policySweepVariableSpecs contains global variables before they are loaded into the kernel.
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type policySweepVariableSpecs struct {
-	ChainedCluster     *ebpf.VariableSpec `ebpf:"chained_cluster"`
-	ConnNumbers        *ebpf.VariableSpec `ebpf:"conn_numbers"`
-	LazyIndex          *ebpf.VariableSpec `ebpf:"lazy_index"`
-	OwnCluster         *ebpf.VariableSpec `ebpf:"own_cluster"`
-	PolicyDetoursTypes *ebpf.VariableSpec `ebpf:"policy_detours_types"`
-	PolicyNamedTypes   *ebpf.VariableSpec `ebpf:"policy_named_types"`
-	Request            *ebpf.VariableSpec `ebpf:"request"`
-	ScratchKeys        *ebpf.VariableSpec `ebpf:"scratch_keys"`
 }
 
 // policySweepObjects contains all objects after they have been loaded into the kernel.
@@ -170,22 +120,8 @@ func (o *policySweepObjects) Close() error {
 //
 // It can be passed to loadPolicySweepObjects or ebpf.CollectionSpec.LoadAndAssign.
 type policySweepMaps struct {
-	Addresses         *ebpf.Map `ebpf:"addresses"`
-	Backends          *ebpf.Map `ebpf:"backends"`
-	ConnHolders       *ebpf.Map `ebpf:"conn_holders"`
-	ConnLedgers       *ebpf.Map `ebpf:"conn_ledgers"`
 	ConnMoreDetour    *ebpf.Map `ebpf:"conn_more_detour"`
-	ConnMoreNat       *ebpf.Map `ebpf:"conn_more_nat"`
 	ConnMorePolicy    *ebpf.Map `ebpf:"conn_more_policy"`
-	ConnRejections    *ebpf.Map `ebpf:"conn_rejections"`
-	ConnSettings      *ebpf.Map `ebpf:"conn_settings"`
-	Drops             *ebpf.Map `ebpf:"drops"`
-	Endpoints         *ebpf.Map `ebpf:"endpoints"`
-	Fragmented        *ebpf.Map `ebpf:"fragmented"`
-	Frontends         *ebpf.Map `ebpf:"frontends"`
-	Learned           *ebpf.Map `ebpf:"learned"`
-	Nat               *ebpf.Map `ebpf:"nat"`
-	Nodes             *ebpf.Map `ebpf:"nodes"`
 	PolicyClasses     *ebpf.Map `ebpf:"policy_classes"`
 	PolicyConns       *ebpf.Map `ebpf:"policy_conns"`
 	PolicyDetoursSlot *ebpf.Map `ebpf:"policy_detours_slot"`
@@ -195,29 +131,12 @@ type policySweepMaps struct {
 	PolicyRanges      *ebpf.Map `ebpf:"policy_ranges"`
 	PolicyRules       *ebpf.Map `ebpf:"policy_rules"`
 	PolicySubjects    *ebpf.Map `ebpf:"policy_subjects"`
-	Scratch           *ebpf.Map `ebpf:"scratch"`
-	Services          *ebpf.Map `ebpf:"services"`
-	Slots             *ebpf.Map `ebpf:"slots"`
 }
 
 func (m *policySweepMaps) Close() error {
 	return _PolicySweepClose(
-		m.Addresses,
-		m.Backends,
-		m.ConnHolders,
-		m.ConnLedgers,
 		m.ConnMoreDetour,
-		m.ConnMoreNat,
 		m.ConnMorePolicy,
-		m.ConnRejections,
-		m.ConnSettings,
-		m.Drops,
-		m.Endpoints,
-		m.Fragmented,
-		m.Frontends,
-		m.Learned,
-		m.Nat,
-		m.Nodes,
 		m.PolicyClasses,
 		m.PolicyConns,
 		m.PolicyDetoursSlot,
@@ -227,9 +146,6 @@ func (m *policySweepMaps) Close() error {
 		m.PolicyRanges,
 		m.PolicyRules,
 		m.PolicySubjects,
-		m.Scratch,
-		m.Services,
-		m.Slots,
 	)
 }
 
@@ -237,14 +153,6 @@ func (m *policySweepMaps) Close() error {
 //
 // It can be passed to loadPolicySweepObjects or ebpf.CollectionSpec.LoadAndAssign.
 type policySweepVariables struct {
-	ChainedCluster     *ebpf.Variable `ebpf:"chained_cluster"`
-	ConnNumbers        *ebpf.Variable `ebpf:"conn_numbers"`
-	LazyIndex          *ebpf.Variable `ebpf:"lazy_index"`
-	OwnCluster         *ebpf.Variable `ebpf:"own_cluster"`
-	PolicyDetoursTypes *ebpf.Variable `ebpf:"policy_detours_types"`
-	PolicyNamedTypes   *ebpf.Variable `ebpf:"policy_named_types"`
-	Request            *ebpf.Variable `ebpf:"request"`
-	ScratchKeys        *ebpf.Variable `ebpf:"scratch_keys"`
 }
 
 // policySweepPrograms contains all programs after they have been loaded into the kernel.

@@ -16,33 +16,7 @@ import (
 //
 // Used for safe lookups in a Collection or CollectionSpec.
 const (
-	proxyMapAddresses         = "addresses"
-	proxyMapBackends          = "backends"
-	proxyMapBalancerProgram   = "balancer_program"
-	proxyMapConnSettings      = "conn_settings"
-	proxyMapDrops             = "drops"
-	proxyMapFrontends         = "frontends"
-	proxyMapGatewayIps        = "gateway_ips"
-	proxyMapGatewayListeners  = "gateway_listeners"
-	proxyMapGatewayPortsSlot  = "gateway_ports_slot"
-	proxyMapL7Addresses       = "l7_addresses"
-	proxyMapL7Listeners       = "l7_listeners"
-	proxyMapLearned           = "learned"
-	proxyMapOwnAddresses      = "own_addresses"
-	proxyMapPolicyPrograms    = "policy_programs"
-	proxyMapServices          = "services"
-	proxyMapSlots             = "slots"
-	proxyProgToProxy          = "to_proxy"
-	proxyVarChainedCluster    = "chained_cluster"
-	proxyVarGatewayPortsTypes = "gateway_ports_types"
-	proxyVarGatewayUid        = "gateway_uid"
-	proxyVarLazyIndex         = "lazy_index"
-	proxyVarNodeAddress       = "node_address"
-	proxyVarNodeNamespace     = "node_namespace"
-	proxyVarNodeOther         = "node_other"
-	proxyVarOwnCluster        = "own_cluster"
-	proxyVarPodSideAddress    = "pod_side_address"
-	proxyVarPodSideOther      = "pod_side_other"
+	proxyProgToProxy = "to_proxy"
 )
 
 // loadProxy returns the embedded CollectionSpec for proxy.
@@ -94,38 +68,12 @@ type proxyProgramSpecs struct {
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type proxyMapSpecs struct {
-	Addresses        *ebpf.MapSpec `ebpf:"addresses"`
-	Backends         *ebpf.MapSpec `ebpf:"backends"`
-	BalancerProgram  *ebpf.MapSpec `ebpf:"balancer_program"`
-	ConnSettings     *ebpf.MapSpec `ebpf:"conn_settings"`
-	Drops            *ebpf.MapSpec `ebpf:"drops"`
-	Frontends        *ebpf.MapSpec `ebpf:"frontends"`
-	GatewayIps       *ebpf.MapSpec `ebpf:"gateway_ips"`
-	GatewayListeners *ebpf.MapSpec `ebpf:"gateway_listeners"`
-	GatewayPortsSlot *ebpf.MapSpec `ebpf:"gateway_ports_slot"`
-	L7Addresses      *ebpf.MapSpec `ebpf:"l7_addresses"`
-	L7Listeners      *ebpf.MapSpec `ebpf:"l7_listeners"`
-	Learned          *ebpf.MapSpec `ebpf:"learned"`
-	OwnAddresses     *ebpf.MapSpec `ebpf:"own_addresses"`
-	PolicyPrograms   *ebpf.MapSpec `ebpf:"policy_programs"`
-	Services         *ebpf.MapSpec `ebpf:"services"`
-	Slots            *ebpf.MapSpec `ebpf:"slots"`
 }
 
 // proxyVariableSpecs contains global variables before they are loaded into the kernel.
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type proxyVariableSpecs struct {
-	ChainedCluster    *ebpf.VariableSpec `ebpf:"chained_cluster"`
-	GatewayPortsTypes *ebpf.VariableSpec `ebpf:"gateway_ports_types"`
-	GatewayUid        *ebpf.VariableSpec `ebpf:"gateway_uid"`
-	LazyIndex         *ebpf.VariableSpec `ebpf:"lazy_index"`
-	NodeAddress       *ebpf.VariableSpec `ebpf:"node_address"`
-	NodeNamespace     *ebpf.VariableSpec `ebpf:"node_namespace"`
-	NodeOther         *ebpf.VariableSpec `ebpf:"node_other"`
-	OwnCluster        *ebpf.VariableSpec `ebpf:"own_cluster"`
-	PodSideAddress    *ebpf.VariableSpec `ebpf:"pod_side_address"`
-	PodSideOther      *ebpf.VariableSpec `ebpf:"pod_side_other"`
 }
 
 // proxyObjects contains all objects after they have been loaded into the kernel.
@@ -148,59 +96,16 @@ func (o *proxyObjects) Close() error {
 //
 // It can be passed to loadProxyObjects or ebpf.CollectionSpec.LoadAndAssign.
 type proxyMaps struct {
-	Addresses        *ebpf.Map `ebpf:"addresses"`
-	Backends         *ebpf.Map `ebpf:"backends"`
-	BalancerProgram  *ebpf.Map `ebpf:"balancer_program"`
-	ConnSettings     *ebpf.Map `ebpf:"conn_settings"`
-	Drops            *ebpf.Map `ebpf:"drops"`
-	Frontends        *ebpf.Map `ebpf:"frontends"`
-	GatewayIps       *ebpf.Map `ebpf:"gateway_ips"`
-	GatewayListeners *ebpf.Map `ebpf:"gateway_listeners"`
-	GatewayPortsSlot *ebpf.Map `ebpf:"gateway_ports_slot"`
-	L7Addresses      *ebpf.Map `ebpf:"l7_addresses"`
-	L7Listeners      *ebpf.Map `ebpf:"l7_listeners"`
-	Learned          *ebpf.Map `ebpf:"learned"`
-	OwnAddresses     *ebpf.Map `ebpf:"own_addresses"`
-	PolicyPrograms   *ebpf.Map `ebpf:"policy_programs"`
-	Services         *ebpf.Map `ebpf:"services"`
-	Slots            *ebpf.Map `ebpf:"slots"`
 }
 
 func (m *proxyMaps) Close() error {
-	return _ProxyClose(
-		m.Addresses,
-		m.Backends,
-		m.BalancerProgram,
-		m.ConnSettings,
-		m.Drops,
-		m.Frontends,
-		m.GatewayIps,
-		m.GatewayListeners,
-		m.GatewayPortsSlot,
-		m.L7Addresses,
-		m.L7Listeners,
-		m.Learned,
-		m.OwnAddresses,
-		m.PolicyPrograms,
-		m.Services,
-		m.Slots,
-	)
+	return _ProxyClose()
 }
 
 // proxyVariables contains all global variables after they have been loaded into the kernel.
 //
 // It can be passed to loadProxyObjects or ebpf.CollectionSpec.LoadAndAssign.
 type proxyVariables struct {
-	ChainedCluster    *ebpf.Variable `ebpf:"chained_cluster"`
-	GatewayPortsTypes *ebpf.Variable `ebpf:"gateway_ports_types"`
-	GatewayUid        *ebpf.Variable `ebpf:"gateway_uid"`
-	LazyIndex         *ebpf.Variable `ebpf:"lazy_index"`
-	NodeAddress       *ebpf.Variable `ebpf:"node_address"`
-	NodeNamespace     *ebpf.Variable `ebpf:"node_namespace"`
-	NodeOther         *ebpf.Variable `ebpf:"node_other"`
-	OwnCluster        *ebpf.Variable `ebpf:"own_cluster"`
-	PodSideAddress    *ebpf.Variable `ebpf:"pod_side_address"`
-	PodSideOther      *ebpf.Variable `ebpf:"pod_side_other"`
 }
 
 // proxyPrograms contains all programs after they have been loaded into the kernel.

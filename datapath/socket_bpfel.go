@@ -16,90 +16,15 @@ import (
 //
 // Used for safe lookups in a Collection or CollectionSpec.
 const (
-	socketMapAddresses         = "addresses"
-	socketMapAliasRanges       = "alias_ranges"
-	socketMapAliases           = "aliases"
-	socketMapBackends          = "backends"
-	socketMapClusterSlotsSlot  = "cluster_slots_slot"
-	socketMapConnHolders       = "conn_holders"
-	socketMapConnLedgers       = "conn_ledgers"
-	socketMapConnMoreNat       = "conn_more_nat"
-	socketMapConnRejections    = "conn_rejections"
-	socketMapConnSettings      = "conn_settings"
-	socketMapDrops             = "drops"
-	socketMapDualPeersSlot     = "dual_peers_slot"
-	socketMapEndpoints         = "endpoints"
-	socketMapFlowCounters      = "flow_counters"
-	socketMapFlowDatagrams     = "flow_datagrams"
-	socketMapFlowEvents        = "flow_events"
-	socketMapFlowLimits        = "flow_limits"
-	socketMapFlowTable         = "flow_table"
-	socketMapFragmented        = "fragmented"
-	socketMapFrontends         = "frontends"
-	socketMapGatewayIps        = "gateway_ips"
-	socketMapGatewayListeners  = "gateway_listeners"
-	socketMapGatewayPortsSlot  = "gateway_ports_slot"
-	socketMapHandoverStage     = "handover_stage"
-	socketMapHiddenSockets     = "hidden_sockets"
-	socketMapL7Addresses       = "l7_addresses"
-	socketMapL7Listeners       = "l7_listeners"
-	socketMapL7Targets         = "l7_targets"
-	socketMapLearned           = "learned"
-	socketMapMaglev            = "maglev"
-	socketMapMapLosses         = "map_losses"
-	socketMapNat               = "nat"
-	socketMapNodes             = "nodes"
-	socketMapOrigins           = "origins"
-	socketMapOwnAddresses      = "own_addresses"
-	socketMapPeerExportsSlot   = "peer_exports_slot"
-	socketMapPeerScopes        = "peer_scopes"
-	socketMapPodLinks          = "pod_links"
-	socketMapPolicySockets     = "policy_sockets"
-	socketMapScratch           = "scratch"
-	socketMapServices          = "services"
-	socketMapSessionsSlot      = "sessions_slot"
-	socketMapSidecars          = "sidecars"
-	socketMapSlots             = "slots"
-	socketMapSocketBackends    = "socket_backends"
-	socketMapSources           = "sources"
-	socketMapSplits            = "splits"
-	socketMapTcpPeers          = "tcp_peers"
-	socketMapTranslations      = "translations"
-	socketMapUdpDirect         = "udp_direct"
-	socketMapUdpLater          = "udp_later"
-	socketMapUdpPeers          = "udp_peers"
-	socketMapUdpShares         = "udp_shares"
-	socketMapUdpSockets        = "udp_sockets"
-	socketProgConnect4         = "connect4"
-	socketProgConnect6         = "connect6"
-	socketProgGetpeername4     = "getpeername4"
-	socketProgGetpeername6     = "getpeername6"
-	socketProgRecvmsg4         = "recvmsg4"
-	socketProgRecvmsg6         = "recvmsg6"
-	socketProgSendmsg4         = "sendmsg4"
-	socketProgSendmsg6         = "sendmsg6"
-	socketProgSockRelease      = "sock_release"
-	socketVarBesideCilium      = "beside_cilium"
-	socketVarChainedCluster    = "chained_cluster"
-	socketVarClusterSlotsTypes = "cluster_slots_types"
-	socketVarConnNumbers       = "conn_numbers"
-	socketVarDualPeersTypes    = "dual_peers_types"
-	socketVarFlowsEnabled      = "flows_enabled"
-	socketVarGatewayPortsTypes = "gateway_ports_types"
-	socketVarGatewayUid        = "gateway_uid"
-	socketVarHandover          = "handover"
-	socketVarLazyIndex         = "lazy_index"
-	socketVarNodeAddress       = "node_address"
-	socketVarNodeNamespace     = "node_namespace"
-	socketVarNodeOther         = "node_other"
-	socketVarNumberedCluster   = "numbered_cluster"
-	socketVarOwnCluster        = "own_cluster"
-	socketVarPeerExportsTypes  = "peer_exports_types"
-	socketVarPodSideAddress    = "pod_side_address"
-	socketVarPodSideOther      = "pod_side_other"
-	socketVarScratchKeys       = "scratch_keys"
-	socketVarSessionsTypes     = "sessions_types"
-	socketVarTunnelIfindex     = "tunnel_ifindex"
+	socketProgConnect4     = "connect4"
+	socketProgConnect6     = "connect6"
+	socketProgGetpeername4 = "getpeername4"
+	socketProgGetpeername6 = "getpeername6"
+	socketProgRecvmsg4     = "recvmsg4"
+	socketProgRecvmsg6     = "recvmsg6"
+	socketProgSendmsg4     = "sendmsg4"
+	socketProgSendmsg6     = "sendmsg6"
+	socketProgSockRelease  = "sock_release"
 )
 
 // loadSocket returns the embedded CollectionSpec for socket.
@@ -159,87 +84,12 @@ type socketProgramSpecs struct {
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type socketMapSpecs struct {
-	Addresses        *ebpf.MapSpec `ebpf:"addresses"`
-	AliasRanges      *ebpf.MapSpec `ebpf:"alias_ranges"`
-	Aliases          *ebpf.MapSpec `ebpf:"aliases"`
-	Backends         *ebpf.MapSpec `ebpf:"backends"`
-	ClusterSlotsSlot *ebpf.MapSpec `ebpf:"cluster_slots_slot"`
-	ConnHolders      *ebpf.MapSpec `ebpf:"conn_holders"`
-	ConnLedgers      *ebpf.MapSpec `ebpf:"conn_ledgers"`
-	ConnMoreNat      *ebpf.MapSpec `ebpf:"conn_more_nat"`
-	ConnRejections   *ebpf.MapSpec `ebpf:"conn_rejections"`
-	ConnSettings     *ebpf.MapSpec `ebpf:"conn_settings"`
-	Drops            *ebpf.MapSpec `ebpf:"drops"`
-	DualPeersSlot    *ebpf.MapSpec `ebpf:"dual_peers_slot"`
-	Endpoints        *ebpf.MapSpec `ebpf:"endpoints"`
-	FlowCounters     *ebpf.MapSpec `ebpf:"flow_counters"`
-	FlowDatagrams    *ebpf.MapSpec `ebpf:"flow_datagrams"`
-	FlowEvents       *ebpf.MapSpec `ebpf:"flow_events"`
-	FlowLimits       *ebpf.MapSpec `ebpf:"flow_limits"`
-	FlowTable        *ebpf.MapSpec `ebpf:"flow_table"`
-	Fragmented       *ebpf.MapSpec `ebpf:"fragmented"`
-	Frontends        *ebpf.MapSpec `ebpf:"frontends"`
-	GatewayIps       *ebpf.MapSpec `ebpf:"gateway_ips"`
-	GatewayListeners *ebpf.MapSpec `ebpf:"gateway_listeners"`
-	GatewayPortsSlot *ebpf.MapSpec `ebpf:"gateway_ports_slot"`
-	HandoverStage    *ebpf.MapSpec `ebpf:"handover_stage"`
-	HiddenSockets    *ebpf.MapSpec `ebpf:"hidden_sockets"`
-	L7Addresses      *ebpf.MapSpec `ebpf:"l7_addresses"`
-	L7Listeners      *ebpf.MapSpec `ebpf:"l7_listeners"`
-	L7Targets        *ebpf.MapSpec `ebpf:"l7_targets"`
-	Learned          *ebpf.MapSpec `ebpf:"learned"`
-	Maglev           *ebpf.MapSpec `ebpf:"maglev"`
-	MapLosses        *ebpf.MapSpec `ebpf:"map_losses"`
-	Nat              *ebpf.MapSpec `ebpf:"nat"`
-	Nodes            *ebpf.MapSpec `ebpf:"nodes"`
-	Origins          *ebpf.MapSpec `ebpf:"origins"`
-	OwnAddresses     *ebpf.MapSpec `ebpf:"own_addresses"`
-	PeerExportsSlot  *ebpf.MapSpec `ebpf:"peer_exports_slot"`
-	PeerScopes       *ebpf.MapSpec `ebpf:"peer_scopes"`
-	PodLinks         *ebpf.MapSpec `ebpf:"pod_links"`
-	PolicySockets    *ebpf.MapSpec `ebpf:"policy_sockets"`
-	Scratch          *ebpf.MapSpec `ebpf:"scratch"`
-	Services         *ebpf.MapSpec `ebpf:"services"`
-	SessionsSlot     *ebpf.MapSpec `ebpf:"sessions_slot"`
-	Sidecars         *ebpf.MapSpec `ebpf:"sidecars"`
-	Slots            *ebpf.MapSpec `ebpf:"slots"`
-	SocketBackends   *ebpf.MapSpec `ebpf:"socket_backends"`
-	Sources          *ebpf.MapSpec `ebpf:"sources"`
-	Splits           *ebpf.MapSpec `ebpf:"splits"`
-	TcpPeers         *ebpf.MapSpec `ebpf:"tcp_peers"`
-	Translations     *ebpf.MapSpec `ebpf:"translations"`
-	UdpDirect        *ebpf.MapSpec `ebpf:"udp_direct"`
-	UdpLater         *ebpf.MapSpec `ebpf:"udp_later"`
-	UdpPeers         *ebpf.MapSpec `ebpf:"udp_peers"`
-	UdpShares        *ebpf.MapSpec `ebpf:"udp_shares"`
-	UdpSockets       *ebpf.MapSpec `ebpf:"udp_sockets"`
 }
 
 // socketVariableSpecs contains global variables before they are loaded into the kernel.
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type socketVariableSpecs struct {
-	BesideCilium      *ebpf.VariableSpec `ebpf:"beside_cilium"`
-	ChainedCluster    *ebpf.VariableSpec `ebpf:"chained_cluster"`
-	ClusterSlotsTypes *ebpf.VariableSpec `ebpf:"cluster_slots_types"`
-	ConnNumbers       *ebpf.VariableSpec `ebpf:"conn_numbers"`
-	DualPeersTypes    *ebpf.VariableSpec `ebpf:"dual_peers_types"`
-	FlowsEnabled      *ebpf.VariableSpec `ebpf:"flows_enabled"`
-	GatewayPortsTypes *ebpf.VariableSpec `ebpf:"gateway_ports_types"`
-	GatewayUid        *ebpf.VariableSpec `ebpf:"gateway_uid"`
-	Handover          *ebpf.VariableSpec `ebpf:"handover"`
-	LazyIndex         *ebpf.VariableSpec `ebpf:"lazy_index"`
-	NodeAddress       *ebpf.VariableSpec `ebpf:"node_address"`
-	NodeNamespace     *ebpf.VariableSpec `ebpf:"node_namespace"`
-	NodeOther         *ebpf.VariableSpec `ebpf:"node_other"`
-	NumberedCluster   *ebpf.VariableSpec `ebpf:"numbered_cluster"`
-	OwnCluster        *ebpf.VariableSpec `ebpf:"own_cluster"`
-	PeerExportsTypes  *ebpf.VariableSpec `ebpf:"peer_exports_types"`
-	PodSideAddress    *ebpf.VariableSpec `ebpf:"pod_side_address"`
-	PodSideOther      *ebpf.VariableSpec `ebpf:"pod_side_other"`
-	ScratchKeys       *ebpf.VariableSpec `ebpf:"scratch_keys"`
-	SessionsTypes     *ebpf.VariableSpec `ebpf:"sessions_types"`
-	TunnelIfindex     *ebpf.VariableSpec `ebpf:"tunnel_ifindex"`
 }
 
 // socketObjects contains all objects after they have been loaded into the kernel.
@@ -262,146 +112,16 @@ func (o *socketObjects) Close() error {
 //
 // It can be passed to loadSocketObjects or ebpf.CollectionSpec.LoadAndAssign.
 type socketMaps struct {
-	Addresses        *ebpf.Map `ebpf:"addresses"`
-	AliasRanges      *ebpf.Map `ebpf:"alias_ranges"`
-	Aliases          *ebpf.Map `ebpf:"aliases"`
-	Backends         *ebpf.Map `ebpf:"backends"`
-	ClusterSlotsSlot *ebpf.Map `ebpf:"cluster_slots_slot"`
-	ConnHolders      *ebpf.Map `ebpf:"conn_holders"`
-	ConnLedgers      *ebpf.Map `ebpf:"conn_ledgers"`
-	ConnMoreNat      *ebpf.Map `ebpf:"conn_more_nat"`
-	ConnRejections   *ebpf.Map `ebpf:"conn_rejections"`
-	ConnSettings     *ebpf.Map `ebpf:"conn_settings"`
-	Drops            *ebpf.Map `ebpf:"drops"`
-	DualPeersSlot    *ebpf.Map `ebpf:"dual_peers_slot"`
-	Endpoints        *ebpf.Map `ebpf:"endpoints"`
-	FlowCounters     *ebpf.Map `ebpf:"flow_counters"`
-	FlowDatagrams    *ebpf.Map `ebpf:"flow_datagrams"`
-	FlowEvents       *ebpf.Map `ebpf:"flow_events"`
-	FlowLimits       *ebpf.Map `ebpf:"flow_limits"`
-	FlowTable        *ebpf.Map `ebpf:"flow_table"`
-	Fragmented       *ebpf.Map `ebpf:"fragmented"`
-	Frontends        *ebpf.Map `ebpf:"frontends"`
-	GatewayIps       *ebpf.Map `ebpf:"gateway_ips"`
-	GatewayListeners *ebpf.Map `ebpf:"gateway_listeners"`
-	GatewayPortsSlot *ebpf.Map `ebpf:"gateway_ports_slot"`
-	HandoverStage    *ebpf.Map `ebpf:"handover_stage"`
-	HiddenSockets    *ebpf.Map `ebpf:"hidden_sockets"`
-	L7Addresses      *ebpf.Map `ebpf:"l7_addresses"`
-	L7Listeners      *ebpf.Map `ebpf:"l7_listeners"`
-	L7Targets        *ebpf.Map `ebpf:"l7_targets"`
-	Learned          *ebpf.Map `ebpf:"learned"`
-	Maglev           *ebpf.Map `ebpf:"maglev"`
-	MapLosses        *ebpf.Map `ebpf:"map_losses"`
-	Nat              *ebpf.Map `ebpf:"nat"`
-	Nodes            *ebpf.Map `ebpf:"nodes"`
-	Origins          *ebpf.Map `ebpf:"origins"`
-	OwnAddresses     *ebpf.Map `ebpf:"own_addresses"`
-	PeerExportsSlot  *ebpf.Map `ebpf:"peer_exports_slot"`
-	PeerScopes       *ebpf.Map `ebpf:"peer_scopes"`
-	PodLinks         *ebpf.Map `ebpf:"pod_links"`
-	PolicySockets    *ebpf.Map `ebpf:"policy_sockets"`
-	Scratch          *ebpf.Map `ebpf:"scratch"`
-	Services         *ebpf.Map `ebpf:"services"`
-	SessionsSlot     *ebpf.Map `ebpf:"sessions_slot"`
-	Sidecars         *ebpf.Map `ebpf:"sidecars"`
-	Slots            *ebpf.Map `ebpf:"slots"`
-	SocketBackends   *ebpf.Map `ebpf:"socket_backends"`
-	Sources          *ebpf.Map `ebpf:"sources"`
-	Splits           *ebpf.Map `ebpf:"splits"`
-	TcpPeers         *ebpf.Map `ebpf:"tcp_peers"`
-	Translations     *ebpf.Map `ebpf:"translations"`
-	UdpDirect        *ebpf.Map `ebpf:"udp_direct"`
-	UdpLater         *ebpf.Map `ebpf:"udp_later"`
-	UdpPeers         *ebpf.Map `ebpf:"udp_peers"`
-	UdpShares        *ebpf.Map `ebpf:"udp_shares"`
-	UdpSockets       *ebpf.Map `ebpf:"udp_sockets"`
 }
 
 func (m *socketMaps) Close() error {
-	return _SocketClose(
-		m.Addresses,
-		m.AliasRanges,
-		m.Aliases,
-		m.Backends,
-		m.ClusterSlotsSlot,
-		m.ConnHolders,
-		m.ConnLedgers,
-		m.ConnMoreNat,
-		m.ConnRejections,
-		m.ConnSettings,
-		m.Drops,
-		m.DualPeersSlot,
-		m.Endpoints,
-		m.FlowCounters,
-		m.FlowDatagrams,
-		m.FlowEvents,
-		m.FlowLimits,
-		m.FlowTable,
-		m.Fragmented,
-		m.Frontends,
-		m.GatewayIps,
-		m.GatewayListeners,
-		m.GatewayPortsSlot,
-		m.HandoverStage,
-		m.HiddenSockets,
-		m.L7Addresses,
-		m.L7Listeners,
-		m.L7Targets,
-		m.Learned,
-		m.Maglev,
-		m.MapLosses,
-		m.Nat,
-		m.Nodes,
-		m.Origins,
-		m.OwnAddresses,
-		m.PeerExportsSlot,
-		m.PeerScopes,
-		m.PodLinks,
-		m.PolicySockets,
-		m.Scratch,
-		m.Services,
-		m.SessionsSlot,
-		m.Sidecars,
-		m.Slots,
-		m.SocketBackends,
-		m.Sources,
-		m.Splits,
-		m.TcpPeers,
-		m.Translations,
-		m.UdpDirect,
-		m.UdpLater,
-		m.UdpPeers,
-		m.UdpShares,
-		m.UdpSockets,
-	)
+	return _SocketClose()
 }
 
 // socketVariables contains all global variables after they have been loaded into the kernel.
 //
 // It can be passed to loadSocketObjects or ebpf.CollectionSpec.LoadAndAssign.
 type socketVariables struct {
-	BesideCilium      *ebpf.Variable `ebpf:"beside_cilium"`
-	ChainedCluster    *ebpf.Variable `ebpf:"chained_cluster"`
-	ClusterSlotsTypes *ebpf.Variable `ebpf:"cluster_slots_types"`
-	ConnNumbers       *ebpf.Variable `ebpf:"conn_numbers"`
-	DualPeersTypes    *ebpf.Variable `ebpf:"dual_peers_types"`
-	FlowsEnabled      *ebpf.Variable `ebpf:"flows_enabled"`
-	GatewayPortsTypes *ebpf.Variable `ebpf:"gateway_ports_types"`
-	GatewayUid        *ebpf.Variable `ebpf:"gateway_uid"`
-	Handover          *ebpf.Variable `ebpf:"handover"`
-	LazyIndex         *ebpf.Variable `ebpf:"lazy_index"`
-	NodeAddress       *ebpf.Variable `ebpf:"node_address"`
-	NodeNamespace     *ebpf.Variable `ebpf:"node_namespace"`
-	NodeOther         *ebpf.Variable `ebpf:"node_other"`
-	NumberedCluster   *ebpf.Variable `ebpf:"numbered_cluster"`
-	OwnCluster        *ebpf.Variable `ebpf:"own_cluster"`
-	PeerExportsTypes  *ebpf.Variable `ebpf:"peer_exports_types"`
-	PodSideAddress    *ebpf.Variable `ebpf:"pod_side_address"`
-	PodSideOther      *ebpf.Variable `ebpf:"pod_side_other"`
-	ScratchKeys       *ebpf.Variable `ebpf:"scratch_keys"`
-	SessionsTypes     *ebpf.Variable `ebpf:"sessions_types"`
-	TunnelIfindex     *ebpf.Variable `ebpf:"tunnel_ifindex"`
 }
 
 // socketPrograms contains all programs after they have been loaded into the kernel.

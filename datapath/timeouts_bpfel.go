@@ -16,32 +16,7 @@ import (
 //
 // Used for safe lookups in a Collection or CollectionSpec.
 const (
-	timeoutsMapAddresses          = "addresses"
-	timeoutsMapAliasRanges        = "alias_ranges"
-	timeoutsMapBackends           = "backends"
-	timeoutsMapConnSettings       = "conn_settings"
-	timeoutsMapDrops              = "drops"
-	timeoutsMapFrontends          = "frontends"
-	timeoutsMapHandoverStage      = "handover_stage"
-	timeoutsMapL7Addresses        = "l7_addresses"
-	timeoutsMapL7Listeners        = "l7_listeners"
-	timeoutsMapLearned            = "learned"
-	timeoutsMapOwnAddresses       = "own_addresses"
-	timeoutsMapServices           = "services"
-	timeoutsMapSlots              = "slots"
-	timeoutsMapTcpPeers           = "tcp_peers"
 	timeoutsProgShortenSynTimeout = "shorten_syn_timeout"
-	timeoutsVarBesideCilium       = "beside_cilium"
-	timeoutsVarChainedCluster     = "chained_cluster"
-	timeoutsVarHandover           = "handover"
-	timeoutsVarJiffiesPerSecond   = "jiffies_per_second"
-	timeoutsVarNodeAddress        = "node_address"
-	timeoutsVarNodeNamespace      = "node_namespace"
-	timeoutsVarNodeOther          = "node_other"
-	timeoutsVarNumberedCluster    = "numbered_cluster"
-	timeoutsVarOwnCluster         = "own_cluster"
-	timeoutsVarPodSideAddress     = "pod_side_address"
-	timeoutsVarPodSideOther       = "pod_side_other"
 )
 
 // loadTimeouts returns the embedded CollectionSpec for timeouts.
@@ -93,37 +68,12 @@ type timeoutsProgramSpecs struct {
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type timeoutsMapSpecs struct {
-	Addresses     *ebpf.MapSpec `ebpf:"addresses"`
-	AliasRanges   *ebpf.MapSpec `ebpf:"alias_ranges"`
-	Backends      *ebpf.MapSpec `ebpf:"backends"`
-	ConnSettings  *ebpf.MapSpec `ebpf:"conn_settings"`
-	Drops         *ebpf.MapSpec `ebpf:"drops"`
-	Frontends     *ebpf.MapSpec `ebpf:"frontends"`
-	HandoverStage *ebpf.MapSpec `ebpf:"handover_stage"`
-	L7Addresses   *ebpf.MapSpec `ebpf:"l7_addresses"`
-	L7Listeners   *ebpf.MapSpec `ebpf:"l7_listeners"`
-	Learned       *ebpf.MapSpec `ebpf:"learned"`
-	OwnAddresses  *ebpf.MapSpec `ebpf:"own_addresses"`
-	Services      *ebpf.MapSpec `ebpf:"services"`
-	Slots         *ebpf.MapSpec `ebpf:"slots"`
-	TcpPeers      *ebpf.MapSpec `ebpf:"tcp_peers"`
 }
 
 // timeoutsVariableSpecs contains global variables before they are loaded into the kernel.
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type timeoutsVariableSpecs struct {
-	BesideCilium     *ebpf.VariableSpec `ebpf:"beside_cilium"`
-	ChainedCluster   *ebpf.VariableSpec `ebpf:"chained_cluster"`
-	Handover         *ebpf.VariableSpec `ebpf:"handover"`
-	JiffiesPerSecond *ebpf.VariableSpec `ebpf:"jiffies_per_second"`
-	NodeAddress      *ebpf.VariableSpec `ebpf:"node_address"`
-	NodeNamespace    *ebpf.VariableSpec `ebpf:"node_namespace"`
-	NodeOther        *ebpf.VariableSpec `ebpf:"node_other"`
-	NumberedCluster  *ebpf.VariableSpec `ebpf:"numbered_cluster"`
-	OwnCluster       *ebpf.VariableSpec `ebpf:"own_cluster"`
-	PodSideAddress   *ebpf.VariableSpec `ebpf:"pod_side_address"`
-	PodSideOther     *ebpf.VariableSpec `ebpf:"pod_side_other"`
 }
 
 // timeoutsObjects contains all objects after they have been loaded into the kernel.
@@ -146,56 +96,16 @@ func (o *timeoutsObjects) Close() error {
 //
 // It can be passed to loadTimeoutsObjects or ebpf.CollectionSpec.LoadAndAssign.
 type timeoutsMaps struct {
-	Addresses     *ebpf.Map `ebpf:"addresses"`
-	AliasRanges   *ebpf.Map `ebpf:"alias_ranges"`
-	Backends      *ebpf.Map `ebpf:"backends"`
-	ConnSettings  *ebpf.Map `ebpf:"conn_settings"`
-	Drops         *ebpf.Map `ebpf:"drops"`
-	Frontends     *ebpf.Map `ebpf:"frontends"`
-	HandoverStage *ebpf.Map `ebpf:"handover_stage"`
-	L7Addresses   *ebpf.Map `ebpf:"l7_addresses"`
-	L7Listeners   *ebpf.Map `ebpf:"l7_listeners"`
-	Learned       *ebpf.Map `ebpf:"learned"`
-	OwnAddresses  *ebpf.Map `ebpf:"own_addresses"`
-	Services      *ebpf.Map `ebpf:"services"`
-	Slots         *ebpf.Map `ebpf:"slots"`
-	TcpPeers      *ebpf.Map `ebpf:"tcp_peers"`
 }
 
 func (m *timeoutsMaps) Close() error {
-	return _TimeoutsClose(
-		m.Addresses,
-		m.AliasRanges,
-		m.Backends,
-		m.ConnSettings,
-		m.Drops,
-		m.Frontends,
-		m.HandoverStage,
-		m.L7Addresses,
-		m.L7Listeners,
-		m.Learned,
-		m.OwnAddresses,
-		m.Services,
-		m.Slots,
-		m.TcpPeers,
-	)
+	return _TimeoutsClose()
 }
 
 // timeoutsVariables contains all global variables after they have been loaded into the kernel.
 //
 // It can be passed to loadTimeoutsObjects or ebpf.CollectionSpec.LoadAndAssign.
 type timeoutsVariables struct {
-	BesideCilium     *ebpf.Variable `ebpf:"beside_cilium"`
-	ChainedCluster   *ebpf.Variable `ebpf:"chained_cluster"`
-	Handover         *ebpf.Variable `ebpf:"handover"`
-	JiffiesPerSecond *ebpf.Variable `ebpf:"jiffies_per_second"`
-	NodeAddress      *ebpf.Variable `ebpf:"node_address"`
-	NodeNamespace    *ebpf.Variable `ebpf:"node_namespace"`
-	NodeOther        *ebpf.Variable `ebpf:"node_other"`
-	NumberedCluster  *ebpf.Variable `ebpf:"numbered_cluster"`
-	OwnCluster       *ebpf.Variable `ebpf:"own_cluster"`
-	PodSideAddress   *ebpf.Variable `ebpf:"pod_side_address"`
-	PodSideOther     *ebpf.Variable `ebpf:"pod_side_other"`
 }
 
 // timeoutsPrograms contains all programs after they have been loaded into the kernel.

@@ -16,63 +16,9 @@ import (
 //
 // Used for safe lookups in a Collection or CollectionSpec.
 const (
-	underlayMapAddresses         = "addresses"
-	underlayMapAliasRanges       = "alias_ranges"
-	underlayMapAliases           = "aliases"
-	underlayMapAttempts          = "attempts"
-	underlayMapBackends          = "backends"
-	underlayMapConnMoreNat       = "conn_more_nat"
-	underlayMapConnSettings      = "conn_settings"
-	underlayMapDrops             = "drops"
-	underlayMapDualPeersSlot     = "dual_peers_slot"
-	underlayMapEchoAnswers       = "echo_answers"
-	underlayMapEndpoints         = "endpoints"
-	underlayMapFlowCounters      = "flow_counters"
-	underlayMapFlowDatagrams     = "flow_datagrams"
-	underlayMapFlowEvents        = "flow_events"
-	underlayMapFlowLimits        = "flow_limits"
-	underlayMapFlowTable         = "flow_table"
-	underlayMapFrontends         = "frontends"
-	underlayMapGatewayIps        = "gateway_ips"
-	underlayMapGatewayListeners  = "gateway_listeners"
-	underlayMapGatewayPortsSlot  = "gateway_ports_slot"
-	underlayMapL7Addresses       = "l7_addresses"
-	underlayMapL7Listeners       = "l7_listeners"
-	underlayMapLearned           = "learned"
-	underlayMapMoverProgram      = "mover_program"
-	underlayMapNat               = "nat"
-	underlayMapNodes             = "nodes"
-	underlayMapOrigins           = "origins"
-	underlayMapOutsideFrontends  = "outside_frontends"
-	underlayMapOwnAddresses      = "own_addresses"
-	underlayMapRefused           = "refused"
-	underlayMapScratch           = "scratch"
-	underlayMapServices          = "services"
-	underlayMapSlots             = "slots"
-	underlayMapTcpPeers          = "tcp_peers"
-	underlayMapTranslations      = "translations"
-	underlayMapUdpPeers          = "udp_peers"
-	underlayMapUdpShares         = "udp_shares"
-	underlayMapUnderlayFragments = "underlay_fragments"
-	underlayProgFromUnderlay     = "from_underlay"
-	underlayProgToUnderlay       = "to_underlay"
-	underlayVarChainedCluster    = "chained_cluster"
-	underlayVarConnNumbers       = "conn_numbers"
-	underlayVarDualPeersTypes    = "dual_peers_types"
-	underlayVarFlowsEnabled      = "flows_enabled"
-	underlayVarGatewayPortsTypes = "gateway_ports_types"
-	underlayVarGatewayUid        = "gateway_uid"
-	underlayVarLazyIndex         = "lazy_index"
-	underlayVarLinkHeaderLen     = "link_header_len"
-	underlayVarNodeAddress       = "node_address"
-	underlayVarNodeNamespace     = "node_namespace"
-	underlayVarNodeOther         = "node_other"
-	underlayVarNumberedCluster   = "numbered_cluster"
-	underlayVarOwnCluster        = "own_cluster"
-	underlayVarPodSideAddress    = "pod_side_address"
-	underlayVarPodSideOther      = "pod_side_other"
-	underlayVarScratchKeys       = "scratch_keys"
-	underlayVarVxlanPort         = "vxlan_port"
+	underlayMapRefused       = "refused"
+	underlayProgFromUnderlay = "from_underlay"
+	underlayProgToUnderlay   = "to_underlay"
 )
 
 // loadUnderlay returns the embedded CollectionSpec for underlay.
@@ -125,67 +71,13 @@ type underlayProgramSpecs struct {
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type underlayMapSpecs struct {
-	Addresses         *ebpf.MapSpec `ebpf:"addresses"`
-	AliasRanges       *ebpf.MapSpec `ebpf:"alias_ranges"`
-	Aliases           *ebpf.MapSpec `ebpf:"aliases"`
-	Attempts          *ebpf.MapSpec `ebpf:"attempts"`
-	Backends          *ebpf.MapSpec `ebpf:"backends"`
-	ConnMoreNat       *ebpf.MapSpec `ebpf:"conn_more_nat"`
-	ConnSettings      *ebpf.MapSpec `ebpf:"conn_settings"`
-	Drops             *ebpf.MapSpec `ebpf:"drops"`
-	DualPeersSlot     *ebpf.MapSpec `ebpf:"dual_peers_slot"`
-	EchoAnswers       *ebpf.MapSpec `ebpf:"echo_answers"`
-	Endpoints         *ebpf.MapSpec `ebpf:"endpoints"`
-	FlowCounters      *ebpf.MapSpec `ebpf:"flow_counters"`
-	FlowDatagrams     *ebpf.MapSpec `ebpf:"flow_datagrams"`
-	FlowEvents        *ebpf.MapSpec `ebpf:"flow_events"`
-	FlowLimits        *ebpf.MapSpec `ebpf:"flow_limits"`
-	FlowTable         *ebpf.MapSpec `ebpf:"flow_table"`
-	Frontends         *ebpf.MapSpec `ebpf:"frontends"`
-	GatewayIps        *ebpf.MapSpec `ebpf:"gateway_ips"`
-	GatewayListeners  *ebpf.MapSpec `ebpf:"gateway_listeners"`
-	GatewayPortsSlot  *ebpf.MapSpec `ebpf:"gateway_ports_slot"`
-	L7Addresses       *ebpf.MapSpec `ebpf:"l7_addresses"`
-	L7Listeners       *ebpf.MapSpec `ebpf:"l7_listeners"`
-	Learned           *ebpf.MapSpec `ebpf:"learned"`
-	MoverProgram      *ebpf.MapSpec `ebpf:"mover_program"`
-	Nat               *ebpf.MapSpec `ebpf:"nat"`
-	Nodes             *ebpf.MapSpec `ebpf:"nodes"`
-	Origins           *ebpf.MapSpec `ebpf:"origins"`
-	OutsideFrontends  *ebpf.MapSpec `ebpf:"outside_frontends"`
-	OwnAddresses      *ebpf.MapSpec `ebpf:"own_addresses"`
-	Refused           *ebpf.MapSpec `ebpf:"refused"`
-	Scratch           *ebpf.MapSpec `ebpf:"scratch"`
-	Services          *ebpf.MapSpec `ebpf:"services"`
-	Slots             *ebpf.MapSpec `ebpf:"slots"`
-	TcpPeers          *ebpf.MapSpec `ebpf:"tcp_peers"`
-	Translations      *ebpf.MapSpec `ebpf:"translations"`
-	UdpPeers          *ebpf.MapSpec `ebpf:"udp_peers"`
-	UdpShares         *ebpf.MapSpec `ebpf:"udp_shares"`
-	UnderlayFragments *ebpf.MapSpec `ebpf:"underlay_fragments"`
+	Refused *ebpf.MapSpec `ebpf:"refused"`
 }
 
 // underlayVariableSpecs contains global variables before they are loaded into the kernel.
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type underlayVariableSpecs struct {
-	ChainedCluster    *ebpf.VariableSpec `ebpf:"chained_cluster"`
-	ConnNumbers       *ebpf.VariableSpec `ebpf:"conn_numbers"`
-	DualPeersTypes    *ebpf.VariableSpec `ebpf:"dual_peers_types"`
-	FlowsEnabled      *ebpf.VariableSpec `ebpf:"flows_enabled"`
-	GatewayPortsTypes *ebpf.VariableSpec `ebpf:"gateway_ports_types"`
-	GatewayUid        *ebpf.VariableSpec `ebpf:"gateway_uid"`
-	LazyIndex         *ebpf.VariableSpec `ebpf:"lazy_index"`
-	LinkHeaderLen     *ebpf.VariableSpec `ebpf:"link_header_len"`
-	NodeAddress       *ebpf.VariableSpec `ebpf:"node_address"`
-	NodeNamespace     *ebpf.VariableSpec `ebpf:"node_namespace"`
-	NodeOther         *ebpf.VariableSpec `ebpf:"node_other"`
-	NumberedCluster   *ebpf.VariableSpec `ebpf:"numbered_cluster"`
-	OwnCluster        *ebpf.VariableSpec `ebpf:"own_cluster"`
-	PodSideAddress    *ebpf.VariableSpec `ebpf:"pod_side_address"`
-	PodSideOther      *ebpf.VariableSpec `ebpf:"pod_side_other"`
-	ScratchKeys       *ebpf.VariableSpec `ebpf:"scratch_keys"`
-	VxlanPort         *ebpf.VariableSpec `ebpf:"vxlan_port"`
 }
 
 // underlayObjects contains all objects after they have been loaded into the kernel.
@@ -208,86 +100,12 @@ func (o *underlayObjects) Close() error {
 //
 // It can be passed to loadUnderlayObjects or ebpf.CollectionSpec.LoadAndAssign.
 type underlayMaps struct {
-	Addresses         *ebpf.Map `ebpf:"addresses"`
-	AliasRanges       *ebpf.Map `ebpf:"alias_ranges"`
-	Aliases           *ebpf.Map `ebpf:"aliases"`
-	Attempts          *ebpf.Map `ebpf:"attempts"`
-	Backends          *ebpf.Map `ebpf:"backends"`
-	ConnMoreNat       *ebpf.Map `ebpf:"conn_more_nat"`
-	ConnSettings      *ebpf.Map `ebpf:"conn_settings"`
-	Drops             *ebpf.Map `ebpf:"drops"`
-	DualPeersSlot     *ebpf.Map `ebpf:"dual_peers_slot"`
-	EchoAnswers       *ebpf.Map `ebpf:"echo_answers"`
-	Endpoints         *ebpf.Map `ebpf:"endpoints"`
-	FlowCounters      *ebpf.Map `ebpf:"flow_counters"`
-	FlowDatagrams     *ebpf.Map `ebpf:"flow_datagrams"`
-	FlowEvents        *ebpf.Map `ebpf:"flow_events"`
-	FlowLimits        *ebpf.Map `ebpf:"flow_limits"`
-	FlowTable         *ebpf.Map `ebpf:"flow_table"`
-	Frontends         *ebpf.Map `ebpf:"frontends"`
-	GatewayIps        *ebpf.Map `ebpf:"gateway_ips"`
-	GatewayListeners  *ebpf.Map `ebpf:"gateway_listeners"`
-	GatewayPortsSlot  *ebpf.Map `ebpf:"gateway_ports_slot"`
-	L7Addresses       *ebpf.Map `ebpf:"l7_addresses"`
-	L7Listeners       *ebpf.Map `ebpf:"l7_listeners"`
-	Learned           *ebpf.Map `ebpf:"learned"`
-	MoverProgram      *ebpf.Map `ebpf:"mover_program"`
-	Nat               *ebpf.Map `ebpf:"nat"`
-	Nodes             *ebpf.Map `ebpf:"nodes"`
-	Origins           *ebpf.Map `ebpf:"origins"`
-	OutsideFrontends  *ebpf.Map `ebpf:"outside_frontends"`
-	OwnAddresses      *ebpf.Map `ebpf:"own_addresses"`
-	Refused           *ebpf.Map `ebpf:"refused"`
-	Scratch           *ebpf.Map `ebpf:"scratch"`
-	Services          *ebpf.Map `ebpf:"services"`
-	Slots             *ebpf.Map `ebpf:"slots"`
-	TcpPeers          *ebpf.Map `ebpf:"tcp_peers"`
-	Translations      *ebpf.Map `ebpf:"translations"`
-	UdpPeers          *ebpf.Map `ebpf:"udp_peers"`
-	UdpShares         *ebpf.Map `ebpf:"udp_shares"`
-	UnderlayFragments *ebpf.Map `ebpf:"underlay_fragments"`
+	Refused *ebpf.Map `ebpf:"refused"`
 }
 
 func (m *underlayMaps) Close() error {
 	return _UnderlayClose(
-		m.Addresses,
-		m.AliasRanges,
-		m.Aliases,
-		m.Attempts,
-		m.Backends,
-		m.ConnMoreNat,
-		m.ConnSettings,
-		m.Drops,
-		m.DualPeersSlot,
-		m.EchoAnswers,
-		m.Endpoints,
-		m.FlowCounters,
-		m.FlowDatagrams,
-		m.FlowEvents,
-		m.FlowLimits,
-		m.FlowTable,
-		m.Frontends,
-		m.GatewayIps,
-		m.GatewayListeners,
-		m.GatewayPortsSlot,
-		m.L7Addresses,
-		m.L7Listeners,
-		m.Learned,
-		m.MoverProgram,
-		m.Nat,
-		m.Nodes,
-		m.Origins,
-		m.OutsideFrontends,
-		m.OwnAddresses,
 		m.Refused,
-		m.Scratch,
-		m.Services,
-		m.Slots,
-		m.TcpPeers,
-		m.Translations,
-		m.UdpPeers,
-		m.UdpShares,
-		m.UnderlayFragments,
 	)
 }
 
@@ -295,23 +113,6 @@ func (m *underlayMaps) Close() error {
 //
 // It can be passed to loadUnderlayObjects or ebpf.CollectionSpec.LoadAndAssign.
 type underlayVariables struct {
-	ChainedCluster    *ebpf.Variable `ebpf:"chained_cluster"`
-	ConnNumbers       *ebpf.Variable `ebpf:"conn_numbers"`
-	DualPeersTypes    *ebpf.Variable `ebpf:"dual_peers_types"`
-	FlowsEnabled      *ebpf.Variable `ebpf:"flows_enabled"`
-	GatewayPortsTypes *ebpf.Variable `ebpf:"gateway_ports_types"`
-	GatewayUid        *ebpf.Variable `ebpf:"gateway_uid"`
-	LazyIndex         *ebpf.Variable `ebpf:"lazy_index"`
-	LinkHeaderLen     *ebpf.Variable `ebpf:"link_header_len"`
-	NodeAddress       *ebpf.Variable `ebpf:"node_address"`
-	NodeNamespace     *ebpf.Variable `ebpf:"node_namespace"`
-	NodeOther         *ebpf.Variable `ebpf:"node_other"`
-	NumberedCluster   *ebpf.Variable `ebpf:"numbered_cluster"`
-	OwnCluster        *ebpf.Variable `ebpf:"own_cluster"`
-	PodSideAddress    *ebpf.Variable `ebpf:"pod_side_address"`
-	PodSideOther      *ebpf.Variable `ebpf:"pod_side_other"`
-	ScratchKeys       *ebpf.Variable `ebpf:"scratch_keys"`
-	VxlanPort         *ebpf.Variable `ebpf:"vxlan_port"`
 }
 
 // underlayPrograms contains all programs after they have been loaded into the kernel.

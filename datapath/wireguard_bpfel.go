@@ -16,67 +16,8 @@ import (
 //
 // Used for safe lookups in a Collection or CollectionSpec.
 const (
-	wireguardMapAddresses         = "addresses"
-	wireguardMapAliasRanges       = "alias_ranges"
-	wireguardMapAliases           = "aliases"
-	wireguardMapAttempts          = "attempts"
-	wireguardMapBackends          = "backends"
-	wireguardMapCompactPeers      = "compact_peers"
-	wireguardMapConnMoreNat       = "conn_more_nat"
-	wireguardMapConnSettings      = "conn_settings"
-	wireguardMapDrops             = "drops"
-	wireguardMapDualPeersSlot     = "dual_peers_slot"
-	wireguardMapEchoAnswers       = "echo_answers"
-	wireguardMapEndpoints         = "endpoints"
-	wireguardMapFlowCounters      = "flow_counters"
-	wireguardMapFlowDatagrams     = "flow_datagrams"
-	wireguardMapFlowEvents        = "flow_events"
-	wireguardMapFlowLimits        = "flow_limits"
-	wireguardMapFlowTable         = "flow_table"
-	wireguardMapFormerIdentities  = "former_identities"
-	wireguardMapFrontends         = "frontends"
-	wireguardMapGatewayIps        = "gateway_ips"
-	wireguardMapGatewayListeners  = "gateway_listeners"
-	wireguardMapGatewayPortsSlot  = "gateway_ports_slot"
-	wireguardMapIntercepts        = "intercepts"
-	wireguardMapL7Addresses       = "l7_addresses"
-	wireguardMapL7Listeners       = "l7_listeners"
-	wireguardMapLearned           = "learned"
-	wireguardMapMoverProgram      = "mover_program"
-	wireguardMapNat               = "nat"
-	wireguardMapNodes             = "nodes"
-	wireguardMapOutsideFrontends  = "outside_frontends"
-	wireguardMapOwnAddresses      = "own_addresses"
-	wireguardMapScratch           = "scratch"
-	wireguardMapServices          = "services"
-	wireguardMapSlots             = "slots"
-	wireguardMapTcpPeers          = "tcp_peers"
-	wireguardMapTranslations      = "translations"
-	wireguardMapUdpPeers          = "udp_peers"
-	wireguardMapUdpShares         = "udp_shares"
-	wireguardMapUnderlayFragments = "underlay_fragments"
-	wireguardProgFromWireguard    = "from_wireguard"
-	wireguardProgToWireguard      = "to_wireguard"
-	wireguardVarChainedCluster    = "chained_cluster"
-	wireguardVarConnNumbers       = "conn_numbers"
-	wireguardVarDualPeersTypes    = "dual_peers_types"
-	wireguardVarFlowsEnabled      = "flows_enabled"
-	wireguardVarGatewayPortsTypes = "gateway_ports_types"
-	wireguardVarGatewayUid        = "gateway_uid"
-	wireguardVarLazyIndex         = "lazy_index"
-	wireguardVarMeshTunnelAddress = "mesh_tunnel_address"
-	wireguardVarNodeAddress       = "node_address"
-	wireguardVarNodeNamespace     = "node_namespace"
-	wireguardVarNodeOther         = "node_other"
-	wireguardVarNumberedCluster   = "numbered_cluster"
-	wireguardVarOwnCluster        = "own_cluster"
-	wireguardVarPodSideAddress    = "pod_side_address"
-	wireguardVarPodSideOther      = "pod_side_other"
-	wireguardVarScratchKeys       = "scratch_keys"
-	wireguardVarTunnelAddress     = "tunnel_address"
-	wireguardVarTunnelIfindex     = "tunnel_ifindex"
-	wireguardVarVxlanPort         = "vxlan_port"
-	wireguardVarWireguardTag      = "wireguard_tag"
+	wireguardProgFromWireguard = "from_wireguard"
+	wireguardProgToWireguard   = "to_wireguard"
 )
 
 // loadWireguard returns the embedded CollectionSpec for wireguard.
@@ -129,71 +70,12 @@ type wireguardProgramSpecs struct {
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type wireguardMapSpecs struct {
-	Addresses         *ebpf.MapSpec `ebpf:"addresses"`
-	AliasRanges       *ebpf.MapSpec `ebpf:"alias_ranges"`
-	Aliases           *ebpf.MapSpec `ebpf:"aliases"`
-	Attempts          *ebpf.MapSpec `ebpf:"attempts"`
-	Backends          *ebpf.MapSpec `ebpf:"backends"`
-	CompactPeers      *ebpf.MapSpec `ebpf:"compact_peers"`
-	ConnMoreNat       *ebpf.MapSpec `ebpf:"conn_more_nat"`
-	ConnSettings      *ebpf.MapSpec `ebpf:"conn_settings"`
-	Drops             *ebpf.MapSpec `ebpf:"drops"`
-	DualPeersSlot     *ebpf.MapSpec `ebpf:"dual_peers_slot"`
-	EchoAnswers       *ebpf.MapSpec `ebpf:"echo_answers"`
-	Endpoints         *ebpf.MapSpec `ebpf:"endpoints"`
-	FlowCounters      *ebpf.MapSpec `ebpf:"flow_counters"`
-	FlowDatagrams     *ebpf.MapSpec `ebpf:"flow_datagrams"`
-	FlowEvents        *ebpf.MapSpec `ebpf:"flow_events"`
-	FlowLimits        *ebpf.MapSpec `ebpf:"flow_limits"`
-	FlowTable         *ebpf.MapSpec `ebpf:"flow_table"`
-	FormerIdentities  *ebpf.MapSpec `ebpf:"former_identities"`
-	Frontends         *ebpf.MapSpec `ebpf:"frontends"`
-	GatewayIps        *ebpf.MapSpec `ebpf:"gateway_ips"`
-	GatewayListeners  *ebpf.MapSpec `ebpf:"gateway_listeners"`
-	GatewayPortsSlot  *ebpf.MapSpec `ebpf:"gateway_ports_slot"`
-	Intercepts        *ebpf.MapSpec `ebpf:"intercepts"`
-	L7Addresses       *ebpf.MapSpec `ebpf:"l7_addresses"`
-	L7Listeners       *ebpf.MapSpec `ebpf:"l7_listeners"`
-	Learned           *ebpf.MapSpec `ebpf:"learned"`
-	MoverProgram      *ebpf.MapSpec `ebpf:"mover_program"`
-	Nat               *ebpf.MapSpec `ebpf:"nat"`
-	Nodes             *ebpf.MapSpec `ebpf:"nodes"`
-	OutsideFrontends  *ebpf.MapSpec `ebpf:"outside_frontends"`
-	OwnAddresses      *ebpf.MapSpec `ebpf:"own_addresses"`
-	Scratch           *ebpf.MapSpec `ebpf:"scratch"`
-	Services          *ebpf.MapSpec `ebpf:"services"`
-	Slots             *ebpf.MapSpec `ebpf:"slots"`
-	TcpPeers          *ebpf.MapSpec `ebpf:"tcp_peers"`
-	Translations      *ebpf.MapSpec `ebpf:"translations"`
-	UdpPeers          *ebpf.MapSpec `ebpf:"udp_peers"`
-	UdpShares         *ebpf.MapSpec `ebpf:"udp_shares"`
-	UnderlayFragments *ebpf.MapSpec `ebpf:"underlay_fragments"`
 }
 
 // wireguardVariableSpecs contains global variables before they are loaded into the kernel.
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type wireguardVariableSpecs struct {
-	ChainedCluster    *ebpf.VariableSpec `ebpf:"chained_cluster"`
-	ConnNumbers       *ebpf.VariableSpec `ebpf:"conn_numbers"`
-	DualPeersTypes    *ebpf.VariableSpec `ebpf:"dual_peers_types"`
-	FlowsEnabled      *ebpf.VariableSpec `ebpf:"flows_enabled"`
-	GatewayPortsTypes *ebpf.VariableSpec `ebpf:"gateway_ports_types"`
-	GatewayUid        *ebpf.VariableSpec `ebpf:"gateway_uid"`
-	LazyIndex         *ebpf.VariableSpec `ebpf:"lazy_index"`
-	MeshTunnelAddress *ebpf.VariableSpec `ebpf:"mesh_tunnel_address"`
-	NodeAddress       *ebpf.VariableSpec `ebpf:"node_address"`
-	NodeNamespace     *ebpf.VariableSpec `ebpf:"node_namespace"`
-	NodeOther         *ebpf.VariableSpec `ebpf:"node_other"`
-	NumberedCluster   *ebpf.VariableSpec `ebpf:"numbered_cluster"`
-	OwnCluster        *ebpf.VariableSpec `ebpf:"own_cluster"`
-	PodSideAddress    *ebpf.VariableSpec `ebpf:"pod_side_address"`
-	PodSideOther      *ebpf.VariableSpec `ebpf:"pod_side_other"`
-	ScratchKeys       *ebpf.VariableSpec `ebpf:"scratch_keys"`
-	TunnelAddress     *ebpf.VariableSpec `ebpf:"tunnel_address"`
-	TunnelIfindex     *ebpf.VariableSpec `ebpf:"tunnel_ifindex"`
-	VxlanPort         *ebpf.VariableSpec `ebpf:"vxlan_port"`
-	WireguardTag      *ebpf.VariableSpec `ebpf:"wireguard_tag"`
 }
 
 // wireguardObjects contains all objects after they have been loaded into the kernel.
@@ -216,115 +98,16 @@ func (o *wireguardObjects) Close() error {
 //
 // It can be passed to loadWireguardObjects or ebpf.CollectionSpec.LoadAndAssign.
 type wireguardMaps struct {
-	Addresses         *ebpf.Map `ebpf:"addresses"`
-	AliasRanges       *ebpf.Map `ebpf:"alias_ranges"`
-	Aliases           *ebpf.Map `ebpf:"aliases"`
-	Attempts          *ebpf.Map `ebpf:"attempts"`
-	Backends          *ebpf.Map `ebpf:"backends"`
-	CompactPeers      *ebpf.Map `ebpf:"compact_peers"`
-	ConnMoreNat       *ebpf.Map `ebpf:"conn_more_nat"`
-	ConnSettings      *ebpf.Map `ebpf:"conn_settings"`
-	Drops             *ebpf.Map `ebpf:"drops"`
-	DualPeersSlot     *ebpf.Map `ebpf:"dual_peers_slot"`
-	EchoAnswers       *ebpf.Map `ebpf:"echo_answers"`
-	Endpoints         *ebpf.Map `ebpf:"endpoints"`
-	FlowCounters      *ebpf.Map `ebpf:"flow_counters"`
-	FlowDatagrams     *ebpf.Map `ebpf:"flow_datagrams"`
-	FlowEvents        *ebpf.Map `ebpf:"flow_events"`
-	FlowLimits        *ebpf.Map `ebpf:"flow_limits"`
-	FlowTable         *ebpf.Map `ebpf:"flow_table"`
-	FormerIdentities  *ebpf.Map `ebpf:"former_identities"`
-	Frontends         *ebpf.Map `ebpf:"frontends"`
-	GatewayIps        *ebpf.Map `ebpf:"gateway_ips"`
-	GatewayListeners  *ebpf.Map `ebpf:"gateway_listeners"`
-	GatewayPortsSlot  *ebpf.Map `ebpf:"gateway_ports_slot"`
-	Intercepts        *ebpf.Map `ebpf:"intercepts"`
-	L7Addresses       *ebpf.Map `ebpf:"l7_addresses"`
-	L7Listeners       *ebpf.Map `ebpf:"l7_listeners"`
-	Learned           *ebpf.Map `ebpf:"learned"`
-	MoverProgram      *ebpf.Map `ebpf:"mover_program"`
-	Nat               *ebpf.Map `ebpf:"nat"`
-	Nodes             *ebpf.Map `ebpf:"nodes"`
-	OutsideFrontends  *ebpf.Map `ebpf:"outside_frontends"`
-	OwnAddresses      *ebpf.Map `ebpf:"own_addresses"`
-	Scratch           *ebpf.Map `ebpf:"scratch"`
-	Services          *ebpf.Map `ebpf:"services"`
-	Slots             *ebpf.Map `ebpf:"slots"`
-	TcpPeers          *ebpf.Map `ebpf:"tcp_peers"`
-	Translations      *ebpf.Map `ebpf:"translations"`
-	UdpPeers          *ebpf.Map `ebpf:"udp_peers"`
-	UdpShares         *ebpf.Map `ebpf:"udp_shares"`
-	UnderlayFragments *ebpf.Map `ebpf:"underlay_fragments"`
 }
 
 func (m *wireguardMaps) Close() error {
-	return _WireguardClose(
-		m.Addresses,
-		m.AliasRanges,
-		m.Aliases,
-		m.Attempts,
-		m.Backends,
-		m.CompactPeers,
-		m.ConnMoreNat,
-		m.ConnSettings,
-		m.Drops,
-		m.DualPeersSlot,
-		m.EchoAnswers,
-		m.Endpoints,
-		m.FlowCounters,
-		m.FlowDatagrams,
-		m.FlowEvents,
-		m.FlowLimits,
-		m.FlowTable,
-		m.FormerIdentities,
-		m.Frontends,
-		m.GatewayIps,
-		m.GatewayListeners,
-		m.GatewayPortsSlot,
-		m.Intercepts,
-		m.L7Addresses,
-		m.L7Listeners,
-		m.Learned,
-		m.MoverProgram,
-		m.Nat,
-		m.Nodes,
-		m.OutsideFrontends,
-		m.OwnAddresses,
-		m.Scratch,
-		m.Services,
-		m.Slots,
-		m.TcpPeers,
-		m.Translations,
-		m.UdpPeers,
-		m.UdpShares,
-		m.UnderlayFragments,
-	)
+	return _WireguardClose()
 }
 
 // wireguardVariables contains all global variables after they have been loaded into the kernel.
 //
 // It can be passed to loadWireguardObjects or ebpf.CollectionSpec.LoadAndAssign.
 type wireguardVariables struct {
-	ChainedCluster    *ebpf.Variable `ebpf:"chained_cluster"`
-	ConnNumbers       *ebpf.Variable `ebpf:"conn_numbers"`
-	DualPeersTypes    *ebpf.Variable `ebpf:"dual_peers_types"`
-	FlowsEnabled      *ebpf.Variable `ebpf:"flows_enabled"`
-	GatewayPortsTypes *ebpf.Variable `ebpf:"gateway_ports_types"`
-	GatewayUid        *ebpf.Variable `ebpf:"gateway_uid"`
-	LazyIndex         *ebpf.Variable `ebpf:"lazy_index"`
-	MeshTunnelAddress *ebpf.Variable `ebpf:"mesh_tunnel_address"`
-	NodeAddress       *ebpf.Variable `ebpf:"node_address"`
-	NodeNamespace     *ebpf.Variable `ebpf:"node_namespace"`
-	NodeOther         *ebpf.Variable `ebpf:"node_other"`
-	NumberedCluster   *ebpf.Variable `ebpf:"numbered_cluster"`
-	OwnCluster        *ebpf.Variable `ebpf:"own_cluster"`
-	PodSideAddress    *ebpf.Variable `ebpf:"pod_side_address"`
-	PodSideOther      *ebpf.Variable `ebpf:"pod_side_other"`
-	ScratchKeys       *ebpf.Variable `ebpf:"scratch_keys"`
-	TunnelAddress     *ebpf.Variable `ebpf:"tunnel_address"`
-	TunnelIfindex     *ebpf.Variable `ebpf:"tunnel_ifindex"`
-	VxlanPort         *ebpf.Variable `ebpf:"vxlan_port"`
-	WireguardTag      *ebpf.Variable `ebpf:"wireguard_tag"`
 }
 
 // wireguardPrograms contains all programs after they have been loaded into the kernel.
