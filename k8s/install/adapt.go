@@ -1,17 +1,12 @@
 package install
 
 import (
-	"cmp"
 	"context"
-	"errors"
-	"fmt"
 
-	"causeway/internal/helmvalues"
-	"causeway/internal/installopt"
 	"causeway/k8s/install/internal/detect"
+	"causeway/k8s/install/internal/etcdstore"
 	"causeway/k8s/install/internal/podnetwork"
 	"causeway/k8s/install/options"
-	"causeway/k8s/install/progress"
 )
 
 // Adapt fits the options of a new installation in chained mode to the cluster's
@@ -42,32 +37,7 @@ func (c *Cluster) Adapt(ctx context.Context, o *options.Options, keepRouting boo
 	if o.Release != "" { // The chart has rendered etcd's objects from the values.
 		return f, nil
 	}
-	return f, c.adaptStore(ctx, s, o, &f)
-}
-
-// adaptStore fits etcd into a small cluster, or one without a default
-// StorageClass. New EKS clusters are usually both.
-func (c *Cluster) adaptStore(ctx context.Context, s podnetwork.Survey, o *options.Options, f *detect.Findings) error {
-	eligible := storeCandidates(o, s.Nodes)
-	if n := len(chooseNodes(eligible, installopt.DefaultMembers)); o.Etcd.Members == 0 && 0 < n && n < installopt.DefaultMembers {
-		o.Etcd.Members = 1
-		f.Note(oneMemberDetected)
-	}
-	if o.Etcd.StorageClass != "" || len(o.Etcd.Nodes) > 0 {
-		return nil
-	}
-	if err := c.preflight.checkStorage(ctx, *o); !errors.Is(err, errNoDefaultClass) {
-		return nil // the preflight checks report other errors
-	}
-	members := cmp.Or(o.Etcd.Members, installopt.DefaultMembers)
-	if chosen := chooseNodes(eligible, members); len(chosen) == members {
-		o.Etcd.Nodes = chosen
-		f.Warnings = append(f.Warnings,
-			fmt.Sprintf("there is no default StorageClass, so etcd stores its data on the disks of %s. Members "+
-				"move when nodes are drained. To outlive the loss of all nodes, the data needs %s",
-				progress.Nodes(chosen), helmvalues.Name("etcd-storage-class")))
-	}
-	return nil
+	return f, etcdstore.Adapt(ctx, c.api, s, o, &f)
 }
 
 // Detect fills in unset CIDRs and the API server address from the cluster.

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"causeway/k8s/install/internal/etcdstore"
 	"causeway/k8s/install/internal/kubetest"
 	"causeway/k8s/install/internal/podnetwork"
 	"causeway/k8s/install/options"
@@ -95,7 +96,7 @@ func TestAdapt(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			all := objects{
 				"kubernetes":     "{apiVersion: networking.k8s.io/v1, kind: ServiceCIDR, spec: {cidrs: [10.96.0.0/16]}}",
-				"storageclasses": "[{metadata: {name: standard, annotations: {" + defaultClass + ": 'true'}}}]",
+				"storageclasses": "[{metadata: {name: standard, annotations: {" + etcdstore.AnnotationDefaultClass + ": 'true'}}}]",
 			}
 			maps.Copy(all, tc.objects)
 			o := tc.given

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"reflect"
+	"slices"
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
@@ -14,6 +15,8 @@ import (
 	"causeway/internal/helmvalues"
 	"causeway/k8s/install/internal/chart"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/internal/naming"
+	"causeway/k8s/install/internal/podstatus"
 	"causeway/k8s/install/options"
 	"causeway/k8s/install/progress"
 )
@@ -66,4 +69,22 @@ func checkAgentsStay(nodes []corev1.Node, has, wanted options.Workload) error {
 		"or run %s and install with the new settings",
 		helmvalues.Name("agent-node-selector"), helmvalues.Name("agent-tolerations"), progress.Nodes(lost),
 		uninstall)
+}
+
+// withoutFailedAgents removes the nodes whose agent is not ready. Taking it off
+// such a node loses nothing, and undoes a change that put it there.
+func withoutFailedAgents(
+	ctx context.Context, api *kube.Client, namespace string, nodes []corev1.Node,
+) ([]corev1.Node, error) {
+	agents, err := kube.List[corev1.Pod](ctx, api, namespace, metav1.ListOptions{
+		LabelSelector: naming.LabelComponent + "=" + naming.AgentComponent,
+	})
+	if err != nil && !kube.Unreadable(err) {
+		return nil, fmt.Errorf("the API server %s: list the agents' Pods: %w", api.Host, err)
+	}
+	failed := map[string]bool{}
+	for _, p := range agents {
+		failed[p.Spec.NodeName] = !podstatus.IsReady(&p) && p.DeletionTimestamp == nil
+	}
+	return slices.DeleteFunc(nodes, func(n corev1.Node) bool { return failed[n.Name] }), nil
 }

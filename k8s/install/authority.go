@@ -13,6 +13,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"causeway/identity/pki"
+	"causeway/k8s/install/internal/etcdstore"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/naming"
 	"causeway/k8s/install/options"
@@ -62,7 +63,7 @@ func (c *Cluster) checkAuthority(ctx context.Context, namespace string) error {
 	if secret, err := kube.Find[corev1.Secret](ctx, c.api, namespace, AuthorityName); secret != nil || err != nil {
 		return err
 	}
-	store, err := keeper(c.api, namespace).Survey(ctx)
+	store, err := etcdstore.Keeper(c.api, namespace).Survey(ctx)
 	if err != nil {
 		return err
 	}

@@ -9,6 +9,7 @@ import (
 	"causeway/internal/helmvalues"
 	"causeway/k8s/install/internal/csidriver"
 	"causeway/k8s/install/internal/detect"
+	"causeway/k8s/install/internal/etcdstore"
 	"causeway/k8s/install/internal/naming"
 	"causeway/k8s/install/options"
 )
@@ -19,7 +20,7 @@ import (
 //	Plan          completes the options from the cluster
 //	CheckCluster  runs the preflight checks, which the user may skip
 //	admit         runs the checks that cannot be skipped
-//	prepareStore  does for etcd what applying the objects cannot
+//	Prepare       of package etcdstore does for etcd what applying the objects cannot
 //
 // Only the last one modifies the cluster. [Cluster.Install] or Helm then applies
 // the objects. In each step, has is nil for a new installation.
@@ -30,8 +31,8 @@ import (
 func (c *Cluster) Plan(ctx context.Context, has, o *options.Options, p options.Planning) (f detect.Findings, err error) {
 	var warnings []string
 	listed := o.Etcd.Nodes
-	chosen := p.KeepMembers || choosesMembers(o, has)
-	small, err := c.fitStore(ctx, has, o)
+	chosen := p.KeepMembers || etcdstore.ChoosesMembers(o, has)
+	small, err := etcdstore.Fit(ctx, c.api, has, o)
 	if err != nil {
 		return f, err
 	}
@@ -104,7 +105,7 @@ func (c *Cluster) Plan(ctx context.Context, has, o *options.Options, p options.P
 	if err != nil || has != nil || o.Release != "" {
 		return f, err
 	}
-	return f, c.PlaceStore(ctx, o)
+	return f, etcdstore.Place(ctx, c.api, o)
 }
 
 // detectForChart is Detect for a release. The pods' specs are rendered already,
@@ -155,5 +156,5 @@ func (c *Cluster) admit(ctx context.Context, has *options.Options, o options.Opt
 	if err := csidriver.CheckChange(ctx, c.api, driver, o.WorkloadIdentity.DriverName()); err != nil {
 		return err
 	}
-	return checkStoreData(ctx, c.api, o)
+	return etcdstore.CheckData(ctx, c.api, o)
 }

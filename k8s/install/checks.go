@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strings"
 
-	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/util/version"
@@ -15,6 +14,7 @@ import (
 	"causeway/internal/helmvalues"
 	"causeway/k8s/install/internal/chart"
 	"causeway/k8s/install/internal/detect"
+	"causeway/k8s/install/internal/etcdstore"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/podnetwork"
 	"causeway/k8s/install/options"
@@ -24,9 +24,6 @@ import (
 // minimumVersion is the oldest tested Kubernetes. The objects use only older
 // features.
 const minimumVersion = "1.28.0"
-
-// defaultClass is the annotation that marks the default StorageClass.
-const defaultClass = "storageclass.kubernetes.io/is-default-class"
 
 // preflight checks whether options can work in a cluster, before it is changed.
 type preflight struct {
@@ -130,67 +127,14 @@ func (pf preflight) checkAddresses(ctx context.Context, o options.Options) error
 	return nil
 }
 
-// checkStore checks that a new etcd cluster can be scheduled. An existing one
-// is exempt, because it keeps running when nodes or StorageClasses are removed.
+// checkStore checks the change to the installed etcd, or else the place of a new one.
 func (pf preflight) checkStore(ctx context.Context, o options.Options) error {
 	has, err := pf.installed(ctx, o.Namespace)
 	if err == nil {
-		return pf.checkStoreRollout(ctx, *has, o)
+		return etcdstore.CheckRollout(ctx, pf.api, *has, o)
 	}
 	if !errors.Is(err, ErrNotInstalled) {
 		return err
 	}
-	if store, err := keeper(pf.api, o.Namespace).Survey(ctx); err != nil || store.Used() {
-		return err
-	}
-	err = pf.checkStorage(ctx, o)
-	if errors.Is(err, errNoDefaultClass) && o.Release != "" {
-		err = nil // The data goes on the nodes' disks.
-	}
-	return errors.Join(err, pf.checkNodes(ctx, o))
-}
-
-var errNoDefaultClass = errors.New("there is no default StorageClass for the etcd volumes")
-
-// checkStorage rejects volume claims that could never be bound.
-func (pf preflight) checkStorage(ctx context.Context, o options.Options) error {
-	if len(o.Etcd.Nodes) > 0 {
-		return nil
-	}
-	classes, err := pf.api.Resource(kube.OfKind("storage.k8s.io/v1", "StorageClass")).List(ctx, metav1.ListOptions{})
-	if err != nil {
-		return fmt.Errorf("the API server %s: list StorageClasses: %w", pf.api.Host, err)
-	}
-	var names []string
-	for _, class := range classes.Items {
-		if class.GetName() == o.Etcd.StorageClass || (o.Etcd.StorageClass == "" && class.GetAnnotations()[defaultClass] == "true") {
-			return nil
-		}
-		names = append(names, class.GetName())
-	}
-	if o.Etcd.StorageClass != "" {
-		return fmt.Errorf("there is no StorageClass %s for the etcd volumes: %s one of %s",
-			o.Etcd.StorageClass, helmvalues.PassWith("etcd-storage-class"), orNone(names))
-	}
-	return fmt.Errorf("%w: %s one of %s", errNoDefaultClass, helmvalues.PassWith("etcd-storage-class"), orNone(names))
-}
-
-// checkNodes rejects more etcd members than nodes, since each member needs its own.
-func (pf preflight) checkNodes(ctx context.Context, o options.Options) error {
-	nodes, err := kube.List[corev1.Node](ctx, pf.api, "", metav1.ListOptions{})
-	if err != nil {
-		return fmt.Errorf("the API server %s: list Nodes: %w", pf.api.Host, err)
-	}
-	if n := len(nodes); n < o.Etcd.Members {
-		return fmt.Errorf("the cluster has %d nodes, but the %d etcd members need one each: %s",
-			n, o.Etcd.Members, helmvalues.Pass(helmvalues.Setting("etcd-members", 1)))
-	}
-	return checkStoreNodes(nodes, o)
-}
-
-func orNone(names []string) string {
-	if len(names) == 0 {
-		return fmt.Sprintf("(there is none; %s stores the data on the nodes' disks)", helmvalues.Name("etcd-nodes"))
-	}
-	return strings.Join(names, ", ")
+	return etcdstore.CheckNew(ctx, pf.api, o)
 }

@@ -14,6 +14,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"causeway/k8s/install/internal/chart"
+	"causeway/k8s/install/internal/etcdstore"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/naming"
 	"causeway/k8s/install/options"
@@ -43,7 +44,7 @@ func (c *Cluster) Stored(ctx context.Context, namespace string) (*options.Option
 	if o, err = options.ParseStored(stored, yaml.UnmarshalStrict); err != nil {
 		return nil, err
 	}
-	followGrowth(ctx, c.api, stored, o)
+	etcdstore.FollowGrowth(ctx, c.api, stored, o)
 	return o, nil
 }
 

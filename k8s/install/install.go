@@ -15,6 +15,7 @@ import (
 
 	"causeway/k8s/install/internal/chart"
 	"causeway/k8s/install/internal/crds"
+	"causeway/k8s/install/internal/etcdstore"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/options"
 	"causeway/k8s/install/progress"
@@ -60,7 +61,7 @@ func (c *Cluster) Installed(ctx context.Context, namespace string) (*options.Opt
 			namespace, OptionsName, err)
 	}
 
-	followGrowth(ctx, c.api, configMap, o)
+	etcdstore.FollowGrowth(ctx, c.api, configMap, o)
 	if o.Release == "" {
 		return o, nil
 	}
@@ -134,7 +135,7 @@ func (c *Cluster) Install(ctx context.Context, o options.Options, s Settings) er
 	// the objects that use it.
 	first := slices.Concat(all[:2], types)
 	rest := all[2:]
-	all, err = withLiveStore(ctx, c.api, slices.Concat(first, rest))
+	all, err = etcdstore.WithLiveSpec(ctx, c.api, slices.Concat(first, rest))
 	if err != nil {
 		return err
 	}
@@ -162,10 +163,10 @@ func (c *Cluster) Install(ctx context.Context, o options.Options, s Settings) er
 	if err := c.ensureAuthority(ctx, o, false, s.Report); err != nil {
 		return err
 	}
-	if err := prepareStore(ctx, c.api, o, s.Report); err != nil {
+	if err := etcdstore.Prepare(ctx, c.api, o, s.Report); err != nil {
 		return err
 	}
-	if rest, err = withoutReplicas(ctx, c.api, rest); err != nil {
+	if rest, err = etcdstore.WithoutReplicas(ctx, c.api, rest); err != nil {
 		return err
 	}
 	if o.Gateway.Enabled {

@@ -19,6 +19,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"causeway/internal/dev/testenv"
+	"causeway/k8s/install/internal/etcdstore"
 	"causeway/k8s/install/internal/jsontree"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/naming"
@@ -89,7 +90,7 @@ func TestOnARealAPIServer(t *testing.T) {
 		if err := c.CheckCluster(ctx, o); err != nil {
 			t.Error(err)
 		}
-		if err := c.PlaceStore(ctx, &o); err != nil ||
+		if err := etcdstore.Place(ctx, c.api, &o); err != nil ||
 			!slices.Equal(o.Etcd.Nodes, []string{"host1", "host2", "host3"}) {
 			t.Errorf("the store is on %v, %v", o.Etcd.Nodes, err)
 		}
@@ -350,7 +351,7 @@ func prepareCluster(t *testing.T, c *testClient) {
 		return err == nil
 	})
 	class := &storagev1.StorageClass{
-		Name: "local", Annotations: map[string]string{defaultClass: "true"},
+		Name: "local", Annotations: map[string]string{etcdstore.AnnotationDefaultClass: "true"},
 		Provisioner: "example.com/none",
 	}
 	if _, err := c.StorageV1().StorageClasses().Create(t.Context(), class, metav1.CreateOptions{}); err != nil {

@@ -66,7 +66,7 @@ func (c *Cluster) RollbackImage(ctx context.Context, namespace string) (string, 
 		if !version.IsPrevious(revision.Annotations[annotationInstaller]) {
 			continue
 		}
-		template, err := templateOf(revision)
+		template, err := kube.TemplateOf(revision)
 		if err != nil {
 			return "", err
 		}

@@ -2,11 +2,15 @@ package install
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
+	"os"
 	"time"
 
+	"causeway/k8s/etcdkeeper/plan"
 	"causeway/k8s/install/internal/naming"
 	"causeway/k8s/install/internal/nodefiles"
+	"causeway/k8s/install/options"
 )
 
 // NodeFiles describes the files that an installation places on a node.
@@ -79,4 +83,13 @@ func JoinChain(confDir string) error {
 // since that means it was uninstalled.
 func FollowConfig(ctx context.Context, confDir string, log *slog.Logger) {
 	nodefiles.FollowConfig(ctx, confDir, log)
+}
+
+// RemoveStoreData deletes this node's etcd data for the installation with the
+// given token. No member may be running.
+func RemoveStoreData(token string) error {
+	if !options.Matches(options.TokenPattern, token) {
+		return fmt.Errorf("--store-data %q is not an installation token of up to 64 letters, digits and hyphens", token)
+	}
+	return os.RemoveAll(plan.DataRoot + "/" + token)
 }

@@ -4,7 +4,6 @@ import (
 	"encoding/json"
 	"net/http"
 	"net/http/httptest"
-	"slices"
 	"strings"
 	"testing"
 
@@ -14,33 +13,6 @@ import (
 	"causeway/k8s/install/internal/sample"
 	"causeway/k8s/install/options"
 )
-
-func testClusterNode(name, zone string, taints ...corev1.Taint) corev1.Node {
-	return corev1.Node{
-		Name: name, Labels: map[string]string{corev1.LabelOSStable: "linux", corev1.LabelHostname: name, corev1.LabelTopologyZone: zone},
-		Spec: corev1.NodeSpec{Taints: taints},
-	}
-}
-
-func TestChooseNodes(t *testing.T) {
-	taint := func(key string, effect corev1.TaintEffect) corev1.Taint {
-		return corev1.Taint{Key: key, Effect: effect}
-	}
-	cordoned := testClusterNode("a0", "a")
-	cordoned.Spec.Unschedulable = true
-	nodes := []corev1.Node{
-		testClusterNode("b1", "b"), testClusterNode("a2", "a"), cordoned, testClusterNode("a1", "a"),
-		testClusterNode("b0", "b", taint("gpu", corev1.TaintEffectNoSchedule)),
-		// All nodes of a new cluster start as not ready.
-		testClusterNode("c1", "c", taint(corev1.TaintNodeNotReady, corev1.TaintEffectNoSchedule),
-			taint(corev1.TaintNodeNotReady, corev1.TaintEffectNoExecute)),
-	}
-	for n, want := range map[int][]string{1: {"a1"}, 3: {"a1", "b1", "c1"}, 5: {"a1", "b1", "c1", "a2"}} {
-		if got := chooseNodes(nodes, n); !slices.Equal(got, want) {
-			t.Errorf("%d of the nodes are %v, want %v", n, got, want)
-		}
-	}
-}
 
 // An existing etcd skips the placement checks, which would reject the upgrade
 // of a cluster that has lost a node or its StorageClass.
@@ -57,7 +29,7 @@ func TestStoreThatHasItsPlaces(t *testing.T) {
 			case strings.HasSuffix(r.URL.Path, "/nodes"):
 				answer = map[string]any{
 					"kind": "NodeList", "apiVersion": "v1",
-					"items": []corev1.Node{testClusterNode("a", ""), testClusterNode("b", "")},
+					"items": []corev1.Node{{Name: "a"}, {Name: "b"}},
 				}
 			case strings.HasSuffix(r.URL.Path, "/pods"):
 				answer = map[string]any{"kind": "PodList", "apiVersion": "v1", "items": []any{}}

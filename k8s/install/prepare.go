@@ -12,6 +12,7 @@ import (
 
 	"causeway/k8s/install/internal/chart"
 	"causeway/k8s/install/internal/crds"
+	"causeway/k8s/install/internal/etcdstore"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/options"
 	"causeway/k8s/install/progress"
@@ -67,7 +68,7 @@ func (c *Cluster) prepareRelease(ctx context.Context, p Preparation, report func
 	if err := keepAgentWrites(ctx, c.api, s.has, s.wanted, report); err != nil {
 		return err
 	}
-	if err := prepareStore(ctx, c.api, s.wanted, report); err != nil {
+	if err := etcdstore.Prepare(ctx, c.api, s.wanted, report); err != nil {
 		return err
 	}
 	if err := c.record(ctx, s.wanted, s.detected, report); err != nil {

@@ -15,6 +15,7 @@ import (
 	"causeway/k8s/etcdkeeper"
 	"causeway/k8s/install/internal/chart"
 	"causeway/k8s/install/internal/csidriver"
+	"causeway/k8s/install/internal/etcdstore"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/naming"
 	"causeway/k8s/install/internal/sweep"
@@ -241,7 +242,7 @@ func (r *removal) removeNamespace(ctx context.Context) error {
 // retainedObjects returns the objects that outlive an installation, other than
 // the options and the namespace.
 func (c *Cluster) retainedObjects(ctx context.Context, o *options.Options) (out []kube.Entry, err error) {
-	store, err := keeper(c.api, o.Namespace).Survey(ctx)
+	store, err := etcdstore.Keeper(c.api, o.Namespace).Survey(ctx)
 	if err != nil {
 		return nil, err
 	}

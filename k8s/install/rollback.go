@@ -14,6 +14,7 @@ import (
 	"causeway/internal/version"
 	"causeway/k8s/install/internal/chart"
 	"causeway/k8s/install/internal/crds"
+	"causeway/k8s/install/internal/etcdstore"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/options"
 	"causeway/k8s/install/progress"
@@ -80,7 +81,7 @@ func rollbackLosses(o *options.Options) (lost rollback.Losses) {
 // another image. For a Helm release, it only checks that etcd keeps its quorum.
 func (c *Cluster) CheckRollbackCluster(ctx context.Context, o options.Options) error {
 	if o.Release != "" {
-		return c.preflight.checkStoreChange(ctx, o, o)
+		return etcdstore.CheckChange(ctx, c.api, o, o)
 	}
 	if err := o.Check(); err != nil {
 		return err

@@ -20,6 +20,7 @@ import (
 	"causeway/k8s/etcdkeeper"
 	"causeway/k8s/etcdkeeper/plan"
 	"causeway/k8s/install/internal/chart"
+	"causeway/k8s/install/internal/etcdstore"
 	"causeway/k8s/install/internal/jsontree"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/sample"
@@ -133,10 +134,10 @@ func (r *releaseTest) startMembers(ready bool, members ...int) {
 		map[string]any{"spec": map[string]any{"replicas": 3}}))
 	pods := r.admin.CoreV1().Pods(DefaultNamespace)
 	for _, i := range members {
-		testenv.Within(r.T, time.Minute, memberName(i)+" is up to date", func() bool {
+		testenv.Within(r.T, time.Minute, plan.PodName(i)+" is up to date", func() bool {
 			set, err := r.admin.AppsV1().StatefulSets(DefaultNamespace).Get(r.Context(), StoreName, metav1.GetOptions{})
 			r.must(nil, err)
-			pod, err := pods.Get(r.Context(), memberName(i), metav1.GetOptions{})
+			pod, err := pods.Get(r.Context(), plan.PodName(i), metav1.GetOptions{})
 			if err != nil || set.Status.ObservedGeneration != set.Generation ||
 				pod.Labels[appsv1.StatefulSetRevisionLabel] != set.Status.UpdateRevision {
 				return false
@@ -155,7 +156,7 @@ func (r *releaseTest) startMembers(ready bool, members ...int) {
 // recordVoters plays the controller, which records the members that have joined.
 func (r *releaseTest) recordVoters() {
 	r.Helper()
-	store, err := keeper(r.admin.api, DefaultNamespace).Survey(r.Context())
+	store, err := etcdstore.Keeper(r.admin.api, DefaultNamespace).Survey(r.Context())
 	r.must(nil, err)
 	state := store.Record.State
 	for i := range state.Slots {

@@ -7,6 +7,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"causeway/k8s/install/internal/chart"
+	"causeway/k8s/install/internal/etcdstore"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/naming"
 	"causeway/k8s/install/options"
@@ -23,7 +24,7 @@ func (c *Cluster) Wait(ctx context.Context, o options.Options, report func(progr
 	if err := c.rollouts.WaitForAll(ctx, workloads, report); err != nil {
 		return err
 	}
-	return awaitMembers(ctx, c.api, o, report)
+	return etcdstore.AwaitMembers(ctx, c.api, o, report)
 }
 
 // ExplainAgents reports whether a namespace has the agents' DaemonSet, and why its

@@ -5,12 +5,12 @@ import (
 	"fmt"
 	"io"
 
-	"causeway/clustermesh/peering"
+	"github.com/spf13/cobra"
+
+	"causeway/clustermesh/peering/nodepoll"
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/render"
 	"causeway/observe/api"
-
-	"github.com/spf13/cobra"
 )
 
 const widenFlag = "allow-wider-access"
@@ -21,7 +21,7 @@ func awaitNodes(ctx context.Context, c *api.Client, peer string) error {
 	if err != nil {
 		return fmt.Errorf("the change for %s is stored, but the nodes could not be checked: %w", peer, err)
 	}
-	if err := peering.Followed(f).Err(); err != nil {
+	if err := nodepoll.Followed(f).Err(); err != nil {
 		return fmt.Errorf("the change for %s is stored, but %w. They apply it once their agents run and reach etcd: "+
 			"check clustermesh status there, and repeat this command to confirm", peer, err)
 	}

@@ -1,6 +1,7 @@
 package chart
 
 import (
+	"maps"
 	"slices"
 	"strings"
 
@@ -47,4 +48,17 @@ func RunsAgent(w options.Workload, n *corev1.Node) bool {
 		// DaemonSets tolerate the taints for node conditions.
 		return t.Effect != corev1.TaintEffectPreferNoSchedule && !strings.HasPrefix(t.Key, "node.kubernetes.io/")
 	})
+}
+
+// SchedulingOf returns the constraints that the chart has added to a pod.
+func SchedulingOf(pod *corev1.PodSpec) (selector map[string]string, tolerations []corev1.Toleration) {
+	selector = maps.Clone(pod.NodeSelector)
+	delete(selector, corev1.LabelOSStable)
+	for _, t := range pod.Tolerations {
+		isDefault := len(pod.Tolerations) == 1 && t == corev1.Toleration{Operator: corev1.TolerationOpExists}
+		if !isDefault && !slices.Contains(StoreTolerations, t) {
+			tolerations = append(tolerations, t)
+		}
+	}
+	return selector, tolerations
 }

@@ -148,3 +148,14 @@ func Find[T any, P Typed[T]](ctx context.Context, c *Client, namespace, name str
 	}
 	return found, nil
 }
+
+// TemplateOf returns the pod template in a revision of a DaemonSet or a StatefulSet.
+func TemplateOf(revision appsv1.ControllerRevision) (corev1.PodTemplateSpec, error) {
+	var patch struct {
+		Spec struct{ Template corev1.PodTemplateSpec }
+	}
+	if err := yaml.Unmarshal(revision.Data.Raw, &patch); err != nil {
+		return patch.Spec.Template, fmt.Errorf("ControllerRevision %s/%s: %w", revision.Namespace, revision.Name, err)
+	}
+	return patch.Spec.Template, nil
+}

@@ -1,4 +1,4 @@
-package install
+package etcdstore
 
 import (
 	"context"
@@ -24,15 +24,13 @@ import (
 
 // This file checks and awaits changes to a running etcd. The controller makes them.
 
-func memberName(i int) string { return plan.PodName(i) }
-
-// checkStoreChange rejects members without nodes, and a change that would stop a
+// CheckChange rejects members without nodes, and a change that would stop a
 // member needed for quorum.
-func (pf preflight) checkStoreChange(ctx context.Context, has, o options.Options) error {
-	if err := pf.checkNewMembers(ctx, has, o); err != nil {
+func CheckChange(ctx context.Context, api *kube.Client, has, o options.Options) error {
+	if err := checkNewMembers(ctx, api, has, o); err != nil {
 		return err
 	}
-	store, err := keeper(pf.api, o.Namespace).Survey(ctx)
+	store, err := Keeper(api, o.Namespace).Survey(ctx)
 	if err != nil {
 		return err
 	}
@@ -40,14 +38,14 @@ func (pf preflight) checkStoreChange(ctx context.Context, has, o options.Options
 	if s := store.Existing(); s != nil {
 		for _, slot := range s.Slots {
 			if slot.Role == plan.Voter {
-				pods[memberName(slot.Index)] = store.Pods[slot.Index]
+				pods[plan.PodName(slot.Index)] = store.Pods[slot.Index]
 			}
 		}
 	}
 	return checkQuorum(has, o, pods)
 }
 
-func (pf preflight) checkNewMembers(ctx context.Context, has, o options.Options) error {
+func checkNewMembers(ctx context.Context, api *kube.Client, has, o options.Options) error {
 	var added []string
 	if o.Release == "" { // A rollback of a release may name nodes that are gone.
 		added = slices.DeleteFunc(slices.Clone(o.Etcd.Nodes), func(n string) bool {
@@ -57,14 +55,14 @@ func (pf preflight) checkNewMembers(ctx context.Context, has, o options.Options)
 	if len(added) == 0 && o.Etcd.Members <= has.Etcd.Members {
 		return nil
 	}
-	nodes, err := kube.List[corev1.Node](ctx, pf.api, "", metav1.ListOptions{})
+	nodes, err := kube.List[corev1.Node](ctx, api, "", metav1.ListOptions{})
 	if err != nil {
-		return fmt.Errorf("the API server %s: list Nodes: %w", pf.api.Host, err)
+		return fmt.Errorf("the API server %s: list Nodes: %w", api.Host, err)
 	}
-	if fit := len(chooseNodes(storeCandidates(&o, nodes), o.Etcd.Members)); o.Etcd.Members > has.Etcd.Members && fit < o.Etcd.Members {
+	if fit := len(chooseNodes(candidates(&o, nodes), o.Etcd.Members)); o.Etcd.Members > has.Etcd.Members && fit < o.Etcd.Members {
 		return tooFewNodes(fit, len(nodes), o.Etcd.Members)
 	}
-	return checkStoreNodes(nodes, options.Options{Etcd: options.Etcd{Nodes: added}})
+	return checkNodesExist(nodes, options.Options{Etcd: options.Etcd{Nodes: added}})
 }
 
 // checkQuorum rejects a restart of the members while one is needed for quorum, because
@@ -82,7 +80,7 @@ func checkQuorum(has, o options.Options, voters map[string]*corev1.Pod) error {
 	}
 	slices.Sort(unavailable)
 	has.Image = o.Image
-	changes, err := changesStorePods(has, o)
+	changes, err := changesPods(has, o)
 	if err != nil {
 		return err
 	}
@@ -104,13 +102,13 @@ func checkQuorum(has, o options.Options, voters map[string]*corev1.Pod) error {
 	return nil
 }
 
-// awaitMembers waits until the controller has added, moved and removed members as the
+// AwaitMembers waits until the controller has added, moved and removed members as the
 // options say. The controller must be ready.
-func awaitMembers(ctx context.Context, api *kube.Client, o options.Options, report func(progress.Step)) error {
+func AwaitMembers(ctx context.Context, api *kube.Client, o options.Options, report func(progress.Step)) error {
 	const object = "etcd members"
 	last := ""
 	for {
-		stored, err := keeper(api, o.Namespace).Record(ctx)
+		stored, err := Keeper(api, o.Namespace).Record(ctx)
 		if err != nil && ctx.Err() == nil && !kube.Transient(err) {
 			return err
 		}
@@ -137,8 +135,8 @@ func awaitMembers(ctx context.Context, api *kube.Client, o options.Options, repo
 	}
 }
 
-// changesStorePods reports whether two sets of options give etcd different pods.
-func changesStorePods(a, b options.Options) (bool, error) {
+// changesPods reports whether two sets of options give etcd different pods.
+func changesPods(a, b options.Options) (bool, error) {
 	before, err := chart.StoreStatefulSet(a)
 	if err != nil {
 		return false, err

@@ -1,10 +1,10 @@
-package install
+package etcdstore
 
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
-	"os"
 	"slices"
 	"strings"
 
@@ -18,8 +18,12 @@ import (
 	"causeway/k8s/etcdkeeper"
 	"causeway/k8s/etcdkeeper/plan"
 	"causeway/k8s/install/internal/chart"
+	"causeway/k8s/install/internal/detect"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/internal/naming"
+	"causeway/k8s/install/internal/podnetwork"
 	"causeway/k8s/install/options"
+	"causeway/k8s/install/progress"
 )
 
 // In a new ModeCNI cluster, most volume provisioners are pods that wait for the
@@ -27,36 +31,24 @@ import (
 // cycle, members keep their data on the disks of nodes, in volumes that package
 // etcdkeeper creates.
 
-// storeDir returns an installation's directory on nodes.
-func storeDir(token string) string { return plan.DataRoot + "/" + token }
-
-// RemoveStoreData deletes this node's etcd data for the installation with the
-// given token. No member may be running.
-func RemoveStoreData(token string) error {
-	if !options.Matches(options.TokenPattern, token) {
-		return fmt.Errorf("--store-data %q is not an installation token of up to 64 letters, digits and hyphens", token)
-	}
-	return os.RemoveAll(storeDir(token))
-}
-
-// PlaceStore selects the nodes that hold a new installation's etcd data, if it
+// Place selects the nodes that hold a new installation's etcd data, if it
 // uses local disks. It prefers nodes that no autoscaler owns, and spreads them over
 // as many zones as possible.
-func (c *Cluster) PlaceStore(ctx context.Context, o *options.Options) error {
+func Place(ctx context.Context, api *kube.Client, o *options.Options) error {
 	if o.Mode != options.ModeCNI || o.Etcd.StorageClass != "" || len(o.Etcd.Nodes) > 0 {
 		return nil
 	}
-	if store, err := keeper(c.api, o.Namespace).Survey(ctx); err != nil || store.Used() {
+	if store, err := Keeper(api, o.Namespace).Survey(ctx); err != nil || store.Used() {
 		return err
 	}
-	nodes, err := kube.List[corev1.Node](ctx, c.api, "", metav1.ListOptions{})
+	nodes, err := kube.List[corev1.Node](ctx, api, "", metav1.ListOptions{})
 	if apierrors.IsNotFound(err) {
 		return nil
 	}
 	if err != nil {
-		return fmt.Errorf("the API server %s: list Nodes: %w", c.api.Host, err)
+		return fmt.Errorf("the API server %s: list Nodes: %w", api.Host, err)
 	}
-	o.Etcd.Nodes = chooseNodes(storeCandidates(o, nodes), o.Etcd.Members)
+	o.Etcd.Nodes = chooseNodes(candidates(o, nodes), o.Etcd.Members)
 	if n := len(o.Etcd.Nodes); n < o.Etcd.Members {
 		return tooFewNodes(n, len(nodes), o.Etcd.Members)
 	}
@@ -65,9 +57,9 @@ func (c *Cluster) PlaceStore(ctx context.Context, o *options.Options) error {
 
 const oneMemberDetected = "etcd: one member, which grows to 3 when the cluster has 3 nodes that can run one"
 
-// fitStore completes the number of members and their nodes, from the installed
+// Fit completes the number of members and their nodes, from the installed
 // options, from retained data or from the cluster's size.
-func (c *Cluster) fitStore(ctx context.Context, has, o *options.Options) (detected []string, err error) {
+func Fit(ctx context.Context, api *kube.Client, has, o *options.Options) (detected []string, err error) {
 	options.SetDefault(&o.Etcd.Members, len(o.Etcd.Nodes))
 	if has != nil {
 		options.SetDefault(&o.Etcd.Members, has.Etcd.Members)
@@ -76,15 +68,15 @@ func (c *Cluster) fitStore(ctx context.Context, has, o *options.Options) (detect
 			return nil, nil
 		}
 	}
-	store, err := keeper(c.api, cmp.Or(o.Namespace, DefaultNamespace)).Survey(ctx)
+	store, err := Keeper(api, cmp.Or(o.Namespace, naming.DefaultNamespace)).Survey(ctx)
 	if err != nil {
 		return nil, err
 	}
-	nodes, err := kube.List[corev1.Node](ctx, c.api, "", metav1.ListOptions{})
+	nodes, err := kube.List[corev1.Node](ctx, api, "", metav1.ListOptions{})
 	if err != nil && !kube.Unreadable(err) {
-		return nil, fmt.Errorf("the API server %s: list Nodes: %w", c.api.Host, err)
+		return nil, fmt.Errorf("the API server %s: list Nodes: %w", api.Host, err)
 	}
-	eligible := storeCandidates(o, nodes)
+	eligible := candidates(o, nodes)
 	if !store.Used() && has == nil {
 		if n := len(chooseNodes(eligible, installopt.DefaultMembers)); o.Etcd.Members == 0 && 0 < n && n < installopt.DefaultMembers {
 			o.Etcd.Members = 1
@@ -130,9 +122,9 @@ func tooFewNodes(fit, all, members int) error {
 		helmvalues.Name("etcd-tolerations"), helmvalues.Name("etcd-node-selector"))
 }
 
-// storeCandidates returns the nodes that etcd's node selector admits, without the
+// candidates returns the nodes that etcd's node selector admits, without the
 // taints that it tolerates.
-func storeCandidates(o *options.Options, nodes []corev1.Node) (eligible []corev1.Node) {
+func candidates(o *options.Options, nodes []corev1.Node) (eligible []corev1.Node) {
 	for _, n := range nodes {
 		if selected, taints := o.Etcd.Admits(&n); selected && k8s.UnsupportedNode(&n) == "" {
 			n.Spec.Taints = taints
@@ -173,13 +165,38 @@ func canRunMember(n *corev1.Node) bool {
 	})
 }
 
-// checkStoreNodes rejects nodes that do not exist.
-func checkStoreNodes(nodes []corev1.Node, o options.Options) error {
+// checkNodesExist rejects nodes that do not exist.
+func checkNodesExist(nodes []corev1.Node, o options.Options) error {
 	for _, name := range o.Etcd.Nodes {
 		if !slices.ContainsFunc(nodes, func(n corev1.Node) bool { return n.Labels[corev1.LabelHostname] == name }) {
 			return fmt.Errorf("%s: no node has the label %s=%s",
 				helmvalues.Name("etcd-nodes"), corev1.LabelHostname, name)
 		}
+	}
+	return nil
+}
+
+// Adapt fits etcd into a small cluster, or one without a default
+// StorageClass. New EKS clusters are usually both.
+func Adapt(ctx context.Context, api *kube.Client, s podnetwork.Survey, o *options.Options, f *detect.Findings) error {
+	eligible := candidates(o, s.Nodes)
+	if n := len(chooseNodes(eligible, installopt.DefaultMembers)); o.Etcd.Members == 0 && 0 < n && n < installopt.DefaultMembers {
+		o.Etcd.Members = 1
+		f.Note(oneMemberDetected)
+	}
+	if o.Etcd.StorageClass != "" || len(o.Etcd.Nodes) > 0 {
+		return nil
+	}
+	if err := checkStorage(ctx, api, *o); !errors.Is(err, errNoDefaultClass) {
+		return nil // the preflight checks report other errors
+	}
+	members := cmp.Or(o.Etcd.Members, installopt.DefaultMembers)
+	if chosen := chooseNodes(eligible, members); len(chosen) == members {
+		o.Etcd.Nodes = chosen
+		f.Warnings = append(f.Warnings,
+			fmt.Sprintf("there is no default StorageClass, so etcd stores its data on the disks of %s. Members "+
+				"move when nodes are drained. To outlive the loss of all nodes, the data needs %s",
+				progress.Nodes(chosen), helmvalues.Name("etcd-storage-class")))
 	}
 	return nil
 }

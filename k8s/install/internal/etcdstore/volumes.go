@@ -1,4 +1,4 @@
-package install
+package etcdstore
 
 import (
 	"context"
@@ -20,6 +20,7 @@ import (
 	"causeway/k8s/install/internal/chart"
 	"causeway/k8s/install/internal/jsontree"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/internal/naming"
 	"causeway/k8s/install/options"
 	"causeway/k8s/install/progress"
 )
@@ -27,9 +28,9 @@ import (
 // This file prepares etcd's volumes and StatefulSet for the objects that Install or
 // Helm applies next.
 
-// checkStoreData rejects options that do not fit the data that exists.
-func checkStoreData(ctx context.Context, api *kube.Client, o options.Options) error {
-	store, err := keeper(api, o.Namespace).Survey(ctx)
+// CheckData rejects options that do not fit the data that exists.
+func CheckData(ctx context.Context, api *kube.Client, o options.Options) error {
+	store, err := Keeper(api, o.Namespace).Survey(ctx)
 	if err != nil || !store.Used() {
 		return err
 	}
@@ -81,9 +82,9 @@ func smallClaims(store *etcdkeeper.Objects, size string) (small []*corev1.Persis
 	return small
 }
 
-// prepareStore finds or places etcd's data, and grows its volumes.
-func prepareStore(ctx context.Context, api *kube.Client, o options.Options, report func(progress.Step)) error {
-	client := keeper(api, o.Namespace)
+// Prepare finds or places etcd's data, and grows its volumes.
+func Prepare(ctx context.Context, api *kube.Client, o options.Options, report func(progress.Step)) error {
+	client := Keeper(api, o.Namespace)
 	set, err := chart.StoreStatefulSet(o)
 	if err != nil {
 		return err
@@ -96,7 +97,7 @@ func prepareStore(ctx context.Context, api *kube.Client, o options.Options, repo
 		Spec: chart.StoreSpec(&o), Pod: &set.Spec.Template.Spec, Size: resource.MustParse(o.Etcd.StorageSize),
 	}
 	if !setup.Spec.OnNodes && o.Release != "" {
-		err := preflight{api: api}.checkStorage(ctx, o)
+		err := checkStorage(ctx, api, o)
 		setup.Spec.OnNodes = errors.Is(err, errNoDefaultClass)
 		if kube.FromServer(err) {
 			return err
@@ -155,17 +156,17 @@ func specOf(e *unstructured.Unstructured) map[string]any { return e.Object["spec
 // which are immutable. The pods keep running, and the new StatefulSet adopts them.
 func replaceClaimTemplates(ctx context.Context, api *kube.Client, wanted kube.Entry, report func(progress.Step)) error {
 	client := api.Resource(wanted)
-	live, err := client.Get(ctx, StoreName, metav1.GetOptions{})
+	live, err := client.Get(ctx, naming.Store, metav1.GetOptions{})
 	if err != nil {
 		return api.Explain(wanted, err)
 	}
 	next := kube.OfKind(live.GetAPIVersion(), live.GetKind())
-	next.SetName(StoreName)
+	next.SetName(naming.Store)
 	next.SetLabels(live.GetLabels())
 	next.SetAnnotations(live.GetAnnotations())
 	next.Object["spec"] = specOf(live)
 	specOf(live)["volumeClaimTemplates"] = specOf(wanted.Unstructured)["volumeClaimTemplates"]
-	if err := client.Delete(ctx, StoreName, metav1.DeleteOptions{
+	if err := client.Delete(ctx, naming.Store, metav1.DeleteOptions{
 		PropagationPolicy: new(metav1.DeletePropagationOrphan),
 		Preconditions:     &metav1.Preconditions{UID: new(live.GetUID())},
 	}); err != nil {
@@ -177,7 +178,7 @@ func replaceClaimTemplates(ctx context.Context, api *kube.Client, wanted kube.En
 		return err
 	}
 	// Unlike a POST, RBAC can restrict an apply to one name.
-	created, err := client.Apply(ctx, StoreName, next.Unstructured, kube.ApplyOptions(false, false))
+	created, err := client.Apply(ctx, naming.Store, next.Unstructured, kube.ApplyOptions(false, false))
 	if err != nil {
 		return api.Explain(wanted, err)
 	}
@@ -191,13 +192,13 @@ func replaceClaimTemplates(ctx context.Context, api *kube.Client, wanted kube.En
 	return nil
 }
 
-// changeStore returns all with a changed copy of etcd's StatefulSet, if that exists in
+// changeStatefulSet returns all with a changed copy of etcd's StatefulSet, if that exists in
 // the cluster.
-func changeStore(
+func changeStatefulSet(
 	ctx context.Context, api *kube.Client, all []kube.Entry, change func(spec, live map[string]any),
 ) ([]kube.Entry, error) {
 	i := slices.IndexFunc(all, func(e kube.Entry) bool { return e.GetKind() == "StatefulSet" })
-	live, err := api.Resource(all[i]).Get(ctx, StoreName, metav1.GetOptions{})
+	live, err := api.Resource(all[i]).Get(ctx, naming.Store, metav1.GetOptions{})
 	if apierrors.IsNotFound(err) {
 		return all, nil
 	} else if err != nil {
@@ -209,14 +210,14 @@ func changeStore(
 	return all, nil
 }
 
-// withLiveStore is for a dry run, which comes before prepareStore.
-func withLiveStore(ctx context.Context, api *kube.Client, all []kube.Entry) ([]kube.Entry, error) {
-	return changeStore(ctx, api, all, func(spec, live map[string]any) {
+// WithLiveSpec is for a dry run, which comes before Prepare.
+func WithLiveSpec(ctx context.Context, api *kube.Client, all []kube.Entry) ([]kube.Entry, error) {
+	return changeStatefulSet(ctx, api, all, func(spec, live map[string]any) {
 		spec["replicas"], spec["volumeClaimTemplates"] = live["replicas"], live["volumeClaimTemplates"]
 	})
 }
 
-// withoutReplicas leaves the number of a running etcd's pods to the controller.
-func withoutReplicas(ctx context.Context, api *kube.Client, all []kube.Entry) ([]kube.Entry, error) {
-	return changeStore(ctx, api, all, func(spec, _ map[string]any) { delete(spec, "replicas") })
+// WithoutReplicas leaves the number of a running etcd's pods to the controller.
+func WithoutReplicas(ctx context.Context, api *kube.Client, all []kube.Entry) ([]kube.Entry, error) {
+	return changeStatefulSet(ctx, api, all, func(spec, _ map[string]any) { delete(spec, "replicas") })
 }

@@ -1,4 +1,4 @@
-package install
+package etcdstore
 
 import (
 	"context"
@@ -14,25 +14,25 @@ import (
 // grown. A release's values simply omit the number. The CLI stores it with the other options, so
 // it must remember that nobody chose it, and must learn of the growth.
 
-// choosesMembers reports whether options that are not completed yet fix the number of members.
+// ChoosesMembers reports whether options that are not completed yet fix the number of members.
 // has holds the installed options, or is nil.
-func choosesMembers(o *options.Options, has *options.Options) bool {
+func ChoosesMembers(o *options.Options, has *options.Options) bool {
 	if has == nil || o.Release != "" {
 		return o.Etcd.Members != 0 || len(o.Etcd.Nodes) > 0
 	}
 	return !has.GrowsStore || o.Etcd.Members != has.Etcd.Members || !slices.Equal(o.Etcd.Nodes, has.Etcd.Nodes)
 }
 
-// followGrowth updates stored options whose number of members is left to the controller. Once
+// FollowGrowth updates stored options whose number of members is left to the controller. Once
 // that has added members, the options describe those, so that no later change removes them.
-func followGrowth(ctx context.Context, api *kube.Client, stored *corev1.ConfigMap, o *options.Options) {
+func FollowGrowth(ctx context.Context, api *kube.Client, stored *corev1.ConfigMap, o *options.Options) {
 	o.GrowsStore = stored.Data[options.GrowsKey] != ""
 	if !o.GrowsStore {
 		return
 	}
 
 	// Without the record, the number stays the controller's. A damaged one must not prevent repairs.
-	record, _ := keeper(api, stored.Namespace).Record(ctx)
+	record, _ := Keeper(api, stored.Namespace).Record(ctx)
 	if record == nil || record.State.Members <= o.Etcd.Members {
 		return
 	}
