@@ -4,7 +4,7 @@ import (
 	"net/netip"
 	"slices"
 
-	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/nodepoll"
 	"causeway/clustermesh/peering/records"
 	"causeway/identity"
 )
@@ -39,7 +39,7 @@ func (p *peersPart) applied(peer string, left leftovers) (a records.Applied) {
 }
 
 // members implements [peering.NodeConfig.Members].
-func (p *peeringPart) members() (m peering.Members) {
+func (p *peeringPart) members() (m nodepoll.Members) {
 	t := p.tables
 	self := p.node.info.NodeName()
 	read := t.DB.ReadTxn()

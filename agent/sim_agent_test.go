@@ -17,8 +17,8 @@ import (
 	"causeway/agent/internal/wallclock"
 	"causeway/clustermesh"
 	"causeway/clustermesh/gossip"
-	"causeway/clustermesh/peering"
 	"causeway/clustermesh/peering/addressplan"
+	"causeway/clustermesh/peering/nodepoll"
 	"causeway/clustermesh/peering/peercheck"
 	"causeway/clustermesh/peering/peerstore"
 	"causeway/clustermesh/peering/records"
@@ -300,7 +300,7 @@ func (a *simAgent) startPeering(_ context.Context, r *runner) error {
 }
 
 // members has what gossip would know: a node is dead while it is cut off or has no agent.
-func (a *simAgent) members() (m peering.Members) {
+func (a *simAgent) members() (m nodepoll.Members) {
 	for node := range a.tables.Nodes.Objects(a.tables.DB.ReadTxn()) {
 		if node.Cluster != a.cfg.Cluster.Name || node.Local {
 			continue

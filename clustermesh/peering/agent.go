@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"causeway/clustermesh/peering/castore"
+	"causeway/clustermesh/peering/nodepoll"
 	"causeway/clustermesh/peering/records"
 	"causeway/identity"
 	"causeway/identity/pki"
@@ -24,7 +25,7 @@ type NodeConfig struct {
 	// Lookup returns a node of this cluster or of a peer.
 	Lookup func(identity.NodeName) (identity.Node, bool)
 	// Members may be nil in a cluster of one node.
-	Members func() Members
+	Members func() nodepoll.Members
 	// Describe returns the part of the cluster's description that only agents
 	// know.
 	Describe func(ctx context.Context) Description
@@ -127,7 +128,7 @@ type localNode struct {
 	*Config
 	keys    keySource
 	holders *holderDirectory
-	nodes   *nodePoller
+	nodes   *nodepoll.Poller
 }
 
 func (n localNode) cluster() *localCluster {

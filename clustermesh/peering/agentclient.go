@@ -21,6 +21,7 @@ import (
 	"causeway/clustermesh/peering/internal/peernet"
 	"causeway/clustermesh/peering/internal/rpc"
 	"causeway/clustermesh/peering/internal/storehosts"
+	"causeway/clustermesh/peering/nodepoll"
 	"causeway/clustermesh/peering/peercheck"
 	"causeway/clustermesh/peering/preflight"
 	"causeway/clustermesh/peering/records"
@@ -127,7 +128,7 @@ type agentClient struct {
 	auth      *nodelink.Authenticator
 	network   *peernet.Network
 	holders   *holderDirectory
-	nodes     *nodePoller
+	nodes     *nodepoll.Poller
 	directory agentDirectory
 	stores    *storehosts.Checker
 }
@@ -149,7 +150,7 @@ func newAgentClient(s *Service, cfg HolderConfig) *agentClient {
 // record have been replaced. A wrong address fails the TLS handshake.
 func (c *agentClient) learnPeer(ctx context.Context, cluster string) {
 	var known []string
-	if c.call(ctx, methodKnown, cluster, rpc.Into(&known)) != nil {
+	if c.call(ctx, rpc.MethodKnown, cluster, rpc.Into(&known)) != nil {
 		return
 	}
 	c.directory.mu.Lock()
@@ -200,17 +201,17 @@ func (c *agentClient) lookupNode(name identity.NodeName) (identity.Node, bool) {
 }
 
 func (c *agentClient) report(ctx context.Context, peer string) (r Report, err error) {
-	err = c.call(ctx, methodReport, peer, rpc.Into(&r))
+	err = c.call(ctx, rpc.MethodReport, peer, rpc.Into(&r))
 	return r, err
 }
 
 func (c *agentClient) answerPolicy(ctx context.Context, peer string, question []byte) (answer []byte, err error) {
-	err = c.call(ctx, methodPolicy, policyCall{peer, question}, rpc.Into(&answer))
+	err = c.call(ctx, rpc.MethodPolicy, policyCall{peer, question}, rpc.Into(&answer))
 	return answer, err
 }
 
 func (c *agentClient) awaitRing(ctx context.Context, keys [][]byte) error {
-	return c.call(ctx, methodRingApplied, keys, nil)
+	return c.call(ctx, rpc.MethodRingApplied, keys, nil)
 }
 
 func (*agentClient) logLocation() string {
@@ -225,12 +226,12 @@ func (c *agentClient) verify(ctx context.Context, p records.Peer, wait bool, rep
 	if deadline, ok := ctx.Deadline(); ok {
 		timeout = time.Until(deadline) - verifyMargin
 	}
-	return c.call(ctx, methodVerify, verifyCall{p, wait, timeout}, rpc.Each(report))
+	return c.call(ctx, rpc.MethodVerify, verifyCall{p, wait, timeout}, rpc.Each(report))
 }
 
 // forgotten succeeds without agents, because a disconnect needs only etcd.
 func (c *agentClient) forgotten(ctx context.Context, cluster string) error {
-	if err := c.call(ctx, methodForgotten, cluster, nil); !errors.Is(err, errNoAgent) {
+	if err := c.call(ctx, rpc.MethodForgotten, cluster, nil); !errors.Is(err, errNoAgent) {
 		return err
 	}
 	return nil
@@ -247,7 +248,7 @@ func (c *agentClient) describe(ctx context.Context) (*localCluster, error) {
 func (c *agentClient) description(ctx context.Context) (d Description, err error) {
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
-	if err := c.call(ctx, methodDescribe, nil, rpc.Into(&d)); err != nil {
+	if err := c.call(ctx, rpc.MethodDescribe, nil, rpc.Into(&d)); err != nil {
 		return d, err
 	}
 	if d.Cluster.Name != c.Self.Cluster {
@@ -265,10 +266,10 @@ func (c *agentClient) describedBy(ctx context.Context, d Description) *localClus
 	s.TransitProxy = func() *transit.Proxy { return d.TransitProxy }
 	s.Ring = func() gossip.Ring { return d.Ring }
 	s.Adopt = func(ctx context.Context, keys [][]byte) error {
-		return c.call(ctx, methodAdopt, keys, rpc.Into(&d.Ring))
+		return c.call(ctx, rpc.MethodAdopt, keys, rpc.Into(&d.Ring))
 	}
 	s.Networks = func() (all []addressplan.Network, err error) {
-		err = c.call(ctx, methodNetworks, nil, rpc.Each(func(some []addressplan.Network) { all = append(all, some...) }))
+		err = c.call(ctx, rpc.MethodNetworks, nil, rpc.Each(func(some []addressplan.Network) { all = append(all, some...) }))
 		return append(all, c.directory.attachedNetworks()...), err
 	}
 	if c.cfg.NodeCredentials {

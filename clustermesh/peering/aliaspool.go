@@ -2,12 +2,11 @@ package peering
 
 import (
 	"context"
-	"fmt"
 	"net/netip"
 	"slices"
 
 	"causeway/clustermesh/peering/addressplan"
-	"causeway/identity"
+	"causeway/clustermesh/peering/nodepoll"
 )
 
 // aliasPool returns the CIDRs for new aliases.
@@ -16,7 +15,7 @@ func (l *localCluster) aliasPool(ctx context.Context) ([]netip.Prefix, error) {
 		return l.Aliases, nil
 	}
 
-	nodes, err := registeredNodes(ctx, l.Config)
+	nodes, err := nodepoll.RegisteredNodes(ctx, &l.Env)
 	if err != nil {
 		return nil, err
 	}
@@ -24,18 +23,4 @@ func (l *localCluster) aliasPool(ctx context.Context) ([]netip.Prefix, error) {
 		return addressplan.PoolBeside06, nil
 	}
 	return addressplan.DefaultPool, nil
-}
-
-// registeredNodes returns the nodes of this cluster that have an entry in etcd.
-func registeredNodes(ctx context.Context, c *Config) (nodes []identity.Node, err error) {
-	entries, err := c.Store.List(ctx, identity.NodesPrefix(c.Self.Cluster))
-	if err != nil {
-		return nil, fmt.Errorf("list the nodes: %w", err)
-	}
-	for _, e := range entries {
-		if node, err := identity.DecodeNode(e.Key, e.Value); err == nil {
-			nodes = append(nodes, node)
-		}
-	}
-	return nodes, nil
 }

@@ -9,6 +9,7 @@ import (
 
 	"causeway/clustermesh/internal/nodelink"
 	"causeway/clustermesh/peering/addressplan"
+	"causeway/clustermesh/peering/internal/rpc"
 	"causeway/identity"
 )
 
@@ -32,7 +33,7 @@ func (c *holderClient) sendAttached(ctx context.Context) {
 		}
 	}
 	if attached != nil {
-		_ = c.call(ctx, methodAttached, attached, nil)
+		_ = c.call(ctx, rpc.MethodAttached, attached, nil)
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 	"causeway/clustermesh/peering/addressplan"
 	"causeway/clustermesh/peering/internal/peernet"
 	"causeway/clustermesh/peering/internal/process"
+	"causeway/clustermesh/peering/nodepoll"
 	"causeway/clustermesh/peering/peercheck"
 	"causeway/clustermesh/peering/peerstore"
 	"causeway/clustermesh/peering/preflight"
@@ -145,9 +146,9 @@ func transitProxyOf(ctx context.Context, node nodeAccess) (*transit.Proxy, error
 	return local.transitProxy(), nil
 }
 
-func (c *Config) members() Members {
+func (c *Config) members() nodepoll.Members {
 	if c.Node == nil || c.Node.Members == nil {
-		return Members{}
+		return nodepoll.Members{}
 	}
 	return c.Node.Members()
 }

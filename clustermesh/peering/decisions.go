@@ -14,9 +14,11 @@ import (
 	"time"
 
 	"causeway/clustermesh/peering/castore"
+	"causeway/clustermesh/peering/nodepoll"
 	"causeway/clustermesh/peering/peerstore"
 	"causeway/clustermesh/peering/records"
 	"causeway/internal/problem"
+	"causeway/internal/validate"
 	"causeway/internal/wait"
 	"causeway/kvstore"
 )
@@ -37,7 +39,7 @@ type Decisions struct {
 	*Config
 	role    role
 	records *peerstore.Store
-	nodes   *nodePoller
+	nodes   *nodepoll.Poller
 	memory  *peerstore.Memory
 	// collect is the role's collectIntents. withheld is its error while records wait for it.
 	collect  func(context.Context) ([]peerstore.StoredIntent, error)
@@ -291,4 +293,17 @@ func (d *Decisions) Problems() problem.List {
 		}
 	}
 	return all
+}
+
+// AwaitNodes waits up to 10 s until all nodes have applied a peer's current record, or
+// its removal. It needs the CA key.
+func (d *Decisions) AwaitNodes(ctx context.Context, peer string) (nodepoll.Followed, error) {
+	if err := validate.Name("cluster", peer); err != nil {
+		return nodepoll.Followed{}, err
+	}
+	p, _, err := d.records.Get(ctx, peer)
+	if err != nil {
+		return nodepoll.Followed{}, err
+	}
+	return d.nodes.Await(ctx, peer, p.Applied(), nodepoll.FollowTimeout)
 }

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"causeway/clustermesh/peering/nodepoll"
 	"causeway/clustermesh/peering/peerstore"
 	"causeway/clustermesh/peering/records"
 	"causeway/clustermesh/peering/tokens"
@@ -27,13 +28,13 @@ func (g *holderCluster) cutOff() {
 }
 
 // withMembers starts a cluster whose agents know the given members.
-func withMembers(t *testing.T, members *atomic.Pointer[Members]) *holderCluster {
-	members.Store(&Members{})
+func withMembers(t *testing.T, members *atomic.Pointer[nodepoll.Members]) *holderCluster {
+	members.Store(&nodepoll.Members{})
 	return migrate(newCluster(t, "east", 1), func(s *Service) {
 		if s.Node == nil {
 			return
 		}
-		s.Node.Members = func() Members { return *members.Load() }
+		s.Node.Members = func() nodepoll.Members { return *members.Load() }
 		s.Applied = func(string) records.Applied { return records.Applied{} }
 		dial := s.network.Dial
 		s.network.Dial = func(ctx context.Context, network, address string) (net.Conn, error) {
@@ -44,7 +45,7 @@ func withMembers(t *testing.T, members *atomic.Pointer[Members]) *holderCluster 
 
 func TestStaleCopyWaitsForTheOtherNodes(t *testing.T) {
 	t.Parallel()
-	var members atomic.Pointer[Members]
+	var members atomic.Pointer[nodepoll.Members]
 	east := withMembers(t, &members)
 	west := newCluster(t, "west", 2)
 	ctx := t.Context()
@@ -60,7 +61,7 @@ func TestStaleCopyWaitsForTheOtherNodes(t *testing.T) {
 	east.prepare = append(east.prepare, func(s *Service) { s.Decisions.memory = peerstore.NewMemory() })
 	current := east.addNode("node2", "127.0.0.1:0")
 	node2, _ := east.lookup(current.Self)
-	members.Store(&Members{Live: []identity.Node{node2}})
+	members.Store(&nodepoll.Members{Live: []identity.Node{node2}})
 	w := &accessWatch{Decisions: east.agent.Decisions}
 	todo := peerstore.Repairs{Records: map[string]records.Peer{"west": stale}}
 	wantError(t, w.writeBack(ctx, todo), "node2 may know newer limits")
@@ -74,13 +75,13 @@ func TestStaleCopyWaitsForTheOtherNodes(t *testing.T) {
 
 func TestUnregisteredNodeLags(t *testing.T) {
 	t.Parallel()
-	var members atomic.Pointer[Members]
+	var members atomic.Pointer[nodepoll.Members]
 	east := withMembers(t, &members)
-	members.Store(&Members{
+	members.Store(&nodepoll.Members{
 		Live: []identity.Node{{Name: "node2"}}, Dead: []identity.Node{{Name: "node3"}}, Unregistered: []string{"node4"},
 	})
-	f := mustGet[Followed](t)(east.nodes.await(t.Context(), "west", records.Applied{}, 0))
-	wantError(t, f.Err(), "2 of 3 nodes", "node2 ("+unregistered, "node4 ("+unregistered)
+	f := mustGet[nodepoll.Followed](t)(east.nodes.Await(t.Context(), "west", records.Applied{}, 0))
+	wantError(t, f.Err(), "2 of 3 nodes", "node2 ("+nodepoll.Unregistered, "node4 ("+nodepoll.Unregistered)
 }
 
 func TestConnectAvoidsANodeWithoutEtcd(t *testing.T) {

@@ -113,7 +113,7 @@ func TestOnlyTheHolderCallsAgents(t *testing.T) {
 	own := mustGet[nodelink.Pin](t)(second.auth.PinOwnNodes())
 	l := mustGet[*rpc.Link](t)(second.network.Reach(t.Context(), second.network.DialTCP, own, []string{east.endpoint}))
 	defer l.Close()
-	wantError(t, rpc.CallLocal(t.Context(), l.Conn, methodDescribe, nil, nil), "only for the cluster's CA holder")
+	wantError(t, rpc.CallLocal(t.Context(), l.Conn, rpc.MethodDescribe, nil, nil), "only for the cluster's CA holder")
 }
 
 func TestRevokedNodeIsRejectedInBothClusters(t *testing.T) {

@@ -172,21 +172,21 @@ func (c *holderClient) callWithin(
 }
 
 func (c *holderClient) renew(ctx context.Context, name string) error {
-	return c.callAbout(ctx, methodRenew, name)
+	return c.callAbout(ctx, rpc.MethodRenew, name)
 }
 
 func (c *holderClient) relocate(ctx context.Context, name string) error {
-	return c.callAbout(ctx, methodRelocate, name)
+	return c.callAbout(ctx, rpc.MethodRelocate, name)
 }
 
 func (c *holderClient) settle(ctx context.Context, known records.Peer, _ identity.ClusterInfo) error {
 	c.sendAttached(ctx)
-	return c.callAbout(ctx, methodSettle, known.Name())
+	return c.callAbout(ctx, rpc.MethodSettle, known.Name())
 }
 
 func (c *holderClient) restore(ctx context.Context, peers []records.Peer) error {
 	for _, p := range peers {
-		if err := c.call(ctx, methodRestore, p, nil); err != nil {
+		if err := c.call(ctx, rpc.MethodRestore, p, nil); err != nil {
 			return err
 		}
 	}
@@ -194,16 +194,16 @@ func (c *holderClient) restore(ctx context.Context, peers []records.Peer) error 
 }
 
 func (c *holderClient) restoreIntent(ctx context.Context, i peerstore.StoredIntent) (accepted bool, err error) {
-	err = c.call(ctx, methodRestore, restoreCall{Intent: &i}, rpc.Into(&accepted))
+	err = c.call(ctx, rpc.MethodRestore, restoreCall{Intent: &i}, rpc.Into(&accepted))
 	return accepted, err
 }
 
 func (c *holderClient) changeKeys(ctx context.Context, change gossip.KeyChange) error {
-	return c.callWithin(ctx, keyChangeTimeout+holderCallTimeout, methodChangeKeys, change, nil)
+	return c.callWithin(ctx, keyChangeTimeout+holderCallTimeout, rpc.MethodChangeKeys, change, nil)
 }
 
 func (c *holderClient) repairKeys(ctx context.Context, peer string) error {
-	return c.callAbout(ctx, methodRepairKeys, peer)
+	return c.callAbout(ctx, rpc.MethodRepairKeys, peer)
 }
 
 func (c *holderClient) problems() problem.List { return c.holders.problems() }
@@ -212,7 +212,7 @@ func (c *holderClient) handleRejection(ctx context.Context, p records.Peer, err 
 	if !errors.Is(err, records.ErrLeft) && rpc.ReasonIn(err) != rpc.Refusal_REPLACED {
 		return
 	}
-	if err := c.callAbout(ctx, methodCheck, p.Name()); err != nil {
+	if err := c.callAbout(ctx, rpc.MethodCheck, p.Name()); err != nil {
 		c.Log.Debug("failed to report a peer's rejection to the CA holder", "cluster", p.Name(), "error", err)
 	}
 }

@@ -51,15 +51,15 @@ func (h *Holder) holderMethods() rpc.LocalHandler {
 		return nil
 	}
 	return rpc.LocalHandler{Auth: h.auth, Admit: admit, Methods: map[string]rpc.LocalMethod{
-		methodCheck:    forPeer(methodCheck, h.check),
-		methodAttached: rpc.Method(h.noteAttached),
-		methodSettle:   forPeer(methodSettle, h.settle),
-		methodRenew:    forPeer(methodRenew, func(ctx context.Context, p records.Peer) error { return h.Renew(ctx, p.Name()) }),
-		methodRelocate: forPeer(methodRelocate, func(ctx context.Context, p records.Peer) error {
+		rpc.MethodCheck:    forPeer(rpc.MethodCheck, h.check),
+		rpc.MethodAttached: rpc.Method(h.noteAttached),
+		rpc.MethodSettle:   forPeer(rpc.MethodSettle, h.settle),
+		rpc.MethodRenew:    forPeer(rpc.MethodRenew, func(ctx context.Context, p records.Peer) error { return h.Renew(ctx, p.Name()) }),
+		rpc.MethodRelocate: forPeer(rpc.MethodRelocate, func(ctx context.Context, p records.Peer) error {
 			h.agents.learnPeer(ctx, p.Name())
 			return h.Relocate(ctx, p.Name())
 		}),
-		methodRestore: rpc.Method(func(ctx context.Context, c restoreCall, send func(any)) error {
+		rpc.MethodRestore: rpc.Method(func(ctx context.Context, c restoreCall, send func(any)) error {
 			if c.Intent == nil {
 				return h.restoreCopy(ctx, c.Peer)
 			}
@@ -67,11 +67,11 @@ func (h *Holder) holderMethods() rpc.LocalHandler {
 			send(accepted)
 			return err
 		}),
-		methodSign: rpc.Method(h.signServer),
-		methodChangeKeys: rpc.Method(func(ctx context.Context, change gossip.KeyChange, _ func(any)) error {
+		rpc.MethodSign: rpc.Method(h.signServer),
+		rpc.MethodChangeKeys: rpc.Method(func(ctx context.Context, change gossip.KeyChange, _ func(any)) error {
 			return h.Keys.Change(ctx, change)
 		}),
-		methodRepairKeys: forPeer(methodRepairKeys, func(ctx context.Context, p records.Peer) error {
+		rpc.MethodRepairKeys: forPeer(rpc.MethodRepairKeys, func(ctx context.Context, p records.Peer) error {
 			return h.Keys.Repair(ctx, p.Name())
 		}),
 	}}
@@ -125,7 +125,7 @@ func (h *Holder) restoreCopy(ctx context.Context, p records.Peer) error {
 	if exists, err := h.records.Exists(ctx, records.PeerKey(p.Name())); err != nil {
 		return err
 	} else if exists {
-		return h.coalescer.Do(ctx, methodRestore+" "+p.Name(), joinTimeout, func(ctx context.Context) error {
+		return h.coalescer.Do(ctx, rpc.MethodRestore+" "+p.Name(), joinTimeout, func(ctx context.Context) error {
 			return h.records.RepairUser(ctx, p.Name())
 		})
 	}

@@ -12,6 +12,7 @@ import (
 	"causeway/clustermesh/peering/addressplan"
 	"causeway/clustermesh/peering/internal/peerclient"
 	"causeway/clustermesh/peering/internal/rpc"
+	"causeway/clustermesh/peering/nodepoll"
 	"causeway/clustermesh/peering/peercheck"
 	"causeway/clustermesh/peering/peerstore"
 	"causeway/clustermesh/peering/preflight"
@@ -20,39 +21,7 @@ import (
 	"causeway/tunnel/transit"
 )
 
-// The methods of the service Local. A request is one JSON value, and a response
-// is any number of them.
-//
-// Calls that are not about peers use the node API (identity/nodeapi).
-const (
-	// A CA holder calls these on an agent.
-	methodDescribe    = "describe"     // null → Description
-	methodNetworks    = "networks"     // networksCall or null → []Network…
-	methodKnown       = "known"        // peer → endpoints
-	methodVerify      = "verify"       // verifyCall → Check…
-	methodReport      = "report"       // peer → nodeReport
-	methodPolicy      = "policy"       // policyCall → answer
-	methodForgotten   = "forgotten"    // peer
-	methodAdopt       = "adopt"        // keys → gossip.Ring
-	methodRingApplied = "ring-applied" // keys
-	methodMembers     = "members"      // null → name of a live node…
-
-	// Any node may call this one too.
-	methodIntents = "intents" // whether to ask the other nodes too → peerstore.StoredIntent…
-
-	// An agent calls these on a CA holder, which trusts only the peer itself.
-	methodCheck    = "check"    // peer
-	methodRelocate = "relocate" // peer
-	methodSettle   = "settle"   // peer
-	methodAttached = "attached" // []netip.Prefix
-	methodRenew    = "renew"    // peer
-	methodRestore  = "restore"  // restoreCall → whether its intent is accepted
-	methodSign     = "sign"     // signCall → certificate
-
-	// A node may write the gossip keys in etcd, so these give it no more power.
-	methodChangeKeys = "change-keys" // gossip.KeyChange
-	methodRepairKeys = "repair-keys" // peer
-)
+// This file has the messages of the service Local, and an agent's side of it.
 
 // Description is the data that a CA holder gets from an agent.
 type Description struct {
@@ -103,14 +72,14 @@ const networksPerMessage = 500
 // agentMethods answers a CA holder from this agent's Config.
 func agentMethods(local *localCluster, auth *nodelink.Authenticator, client *peerclient.Client, d *Decisions) rpc.LocalHandler {
 	admit := func(c nodelink.Caller, method string) error {
-		if !c.HasCAKey && (c.Node == "" || method != methodIntents) {
+		if !c.HasCAKey && (c.Node == "" || method != rpc.MethodIntents) {
 			return rpc.Reject(codes.PermissionDenied, rpc.Refusal_UNKNOWN,
 				"the request is only for the cluster's CA holder")
 		}
 		return nil
 	}
 	return rpc.LocalHandler{Auth: auth, Admit: admit, Methods: map[string]rpc.LocalMethod{
-		methodDescribe: rpc.Method(func(ctx context.Context, _ any, send func(any)) (err error) {
+		rpc.MethodDescribe: rpc.Method(func(ctx context.Context, _ any, send func(any)) (err error) {
 			d := local.Node.Describe(ctx)
 			d.Mesh, d.Cluster, d.Aliases, d.Requires = local.Mesh, local.Cluster(), addressplan.SentPool(local.Aliases), local.Requires
 			d.Endpoints, d.Ring = local.ownEndpoints(), local.Ring()
@@ -120,22 +89,22 @@ func agentMethods(local *localCluster, auth *nodelink.Authenticator, client *pee
 			}
 			return err
 		}),
-		methodNetworks: rpc.Method(local.serveNetworks),
-		methodKnown: rpc.Method(func(_ context.Context, peer string, send func(any)) error {
+		rpc.MethodNetworks: rpc.Method(local.serveNetworks),
+		rpc.MethodKnown: rpc.Method(func(_ context.Context, peer string, send func(any)) error {
 			send(client.EndpointsOf(records.Peer{Cluster: identity.ClusterInfo{Name: peer}}))
 			return nil
 		}),
-		methodVerify: rpc.Method(func(ctx context.Context, c verifyCall, send func(any)) error {
+		rpc.MethodVerify: rpc.Method(func(ctx context.Context, c verifyCall, send func(any)) error {
 			ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 			defer cancel()
 			return local.Verify(ctx, c.Peer, c.Wait, func(check peercheck.Check) { send(check) })
 		}),
-		methodReport: rpc.Method(func(_ context.Context, peer string, send func(any)) error {
-			send(nodeReport{Report: local.Report(peer), Applied: new(local.Applied(peer))})
+		rpc.MethodReport: rpc.Method(func(_ context.Context, peer string, send func(any)) error {
+			send(nodeReport{local.Report(peer), nodepoll.AppliedReport{Applied: new(local.Applied(peer))}})
 			return nil
 		}),
-		methodIntents: rpc.Method(d.serveIntents),
-		methodMembers: rpc.Method(func(_ context.Context, _ any, send func(any)) error {
+		rpc.MethodIntents: rpc.Method(d.serveIntents),
+		rpc.MethodMembers: rpc.Method(func(_ context.Context, _ any, send func(any)) error {
 			m := local.members()
 			for _, node := range m.Live {
 				send(node.Name)
@@ -145,21 +114,27 @@ func agentMethods(local *localCluster, auth *nodelink.Authenticator, client *pee
 			}
 			return nil
 		}),
-		methodPolicy: rpc.Method(func(ctx context.Context, c policyCall, send func(any)) error {
+		rpc.MethodPolicy: rpc.Method(func(ctx context.Context, c policyCall, send func(any)) error {
 			answer, err := local.AnswerPolicy(ctx, c.Peer, c.Question)
 			send(answer)
 			return err
 		}),
-		methodForgotten: rpc.Method(func(ctx context.Context, peer string, _ func(any)) error {
+		rpc.MethodForgotten: rpc.Method(func(ctx context.Context, peer string, _ func(any)) error {
 			return local.Forgotten(ctx, peer)
 		}),
-		methodAdopt: rpc.Method(func(ctx context.Context, keys [][]byte, send func(any)) error {
+		rpc.MethodAdopt: rpc.Method(func(ctx context.Context, keys [][]byte, send func(any)) error {
 			err := local.Adopt(ctx, keys)
 			send(local.Ring())
 			return err
 		}),
-		methodRingApplied: rpc.Method(func(ctx context.Context, keys [][]byte, _ func(any)) error {
+		rpc.MethodRingApplied: rpc.Method(func(ctx context.Context, keys [][]byte, _ func(any)) error {
 			return local.Node.RingApplied(ctx, keys)
 		}),
 	}}
+}
+
+// nodeReport is the response to rpc.MethodReport.
+type nodeReport struct {
+	Report
+	nodepoll.AppliedReport
 }

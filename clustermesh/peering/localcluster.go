@@ -8,6 +8,7 @@ import (
 
 	"causeway/clustermesh/peering/gossipkeys"
 	"causeway/clustermesh/peering/internal/hostport"
+	"causeway/clustermesh/peering/nodepoll"
 	"causeway/clustermesh/peering/preflight"
 	"causeway/clustermesh/peering/records"
 	"causeway/identity/pki"
@@ -21,7 +22,7 @@ type localCluster struct {
 	keys    keySource
 	holders *holderDirectory
 	// nodes is nil if there is no node to ask yet.
-	nodes *nodePoller
+	nodes *nodepoll.Poller
 	// restricted is true for the CA holder of nodes without the CA key.
 	restricted bool
 }

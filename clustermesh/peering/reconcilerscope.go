@@ -82,7 +82,7 @@ func (r *Reconciler) checkFollowed(ctx context.Context, t *declarationState) err
 	if err != nil {
 		return err
 	}
-	f, err := r.h.nodes.await(ctx, t.Peer, p.Applied(), time.Second)
+	f, err := r.h.nodes.Await(ctx, t.Peer, p.Applied(), time.Second)
 	if err == nil {
 		err = f.Err()
 	}

@@ -18,6 +18,7 @@ import (
 	"causeway/clustermesh/peering/internal/peernet"
 	"causeway/clustermesh/peering/internal/renewal"
 	"causeway/clustermesh/peering/internal/rpc"
+	"causeway/clustermesh/peering/nodepoll"
 	"causeway/clustermesh/peering/peercheck"
 	"causeway/clustermesh/peering/peerstore"
 	"causeway/clustermesh/peering/records"
@@ -53,7 +54,7 @@ type Service struct {
 	holders      *holderDirectory
 	holderClient *holderClient
 	records      *peerstore.Store
-	nodes        *nodePoller
+	nodes        *nodepoll.Poller
 	tokens       *tokens.Store
 	client       *peerclient.Client
 	flows        *nodelink.FlowClient
@@ -111,9 +112,9 @@ func newService(cfg Config, r role) *Service {
 			return c.Administer(ctx, ca)
 		},
 	}
-	s.nodes = &nodePoller{Config: c, auth: s.auth, network: s.network}
+	s.nodes = &nodepoll.Poller{Env: &c.Env, Auth: s.auth, Network: s.network, Members: c.members}
 	s.Decisions = &Decisions{Config: c, role: r, records: s.records, nodes: s.nodes, memory: peerstore.NewMemory()}
-	s.Decisions.collect = s.nodes.collectIntents
+	s.Decisions.collect = s.nodes.CollectIntents
 	s.tokens = &tokens.Store{Env: &c.Env}
 	s.client = &peerclient.Client{
 		Env: &c.Env, Network: s.network, Auth: s.auth, Known: c.known,
@@ -176,7 +177,7 @@ func (s *Service) SignServer(ctx context.Context, request []byte, hosts []string
 	if err != nil {
 		return nil, nil, err
 	}
-	err = s.holderClient.call(ctx, methodSign, signCall{request, hosts}, rpc.Into(&cert))
+	err = s.holderClient.call(ctx, rpc.MethodSign, signCall{request, hosts}, rpc.Into(&cert))
 	return cert, pki.EncodeCert(own), err
 }
 

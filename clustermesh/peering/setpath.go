@@ -17,6 +17,7 @@ import (
 	"causeway/clustermesh/peering/internal/hostport"
 	"causeway/clustermesh/peering/internal/peerclient"
 	"causeway/clustermesh/peering/internal/rpc"
+	"causeway/clustermesh/peering/nodepoll"
 	"causeway/clustermesh/peering/peercheck"
 	"causeway/clustermesh/peering/peerstore"
 	"causeway/clustermesh/peering/preflight"
@@ -73,7 +74,7 @@ func (s *Service) SetPath(ctx context.Context, name string, o PathOptions, repor
 type pathChanger struct {
 	*Config
 	node    nodeAccess
-	nodes   *nodePoller
+	nodes   *nodepoll.Poller
 	records *peerstore.Store
 	client  *peerclient.Client
 	// declared returns the path that a peer's Declaration asks for. It may be nil.
@@ -376,13 +377,13 @@ func (c *pathChanger) verify(
 
 // checkNodesFollow rejects a change that would leave a live node on the old path.
 func (c *pathChanger) checkNodesFollow(ctx context.Context, p records.Peer) error {
-	f, err := c.nodes.await(ctx, p.Name(), p.Applied(), followTimeout)
+	f, err := c.nodes.Await(ctx, p.Name(), p.Applied(), nodepoll.FollowTimeout)
 	if err != nil || f.Err() == nil {
 		return err
 	}
 	for node := range f.Lagging {
 		// The peer gets this error, and must not learn a scope.
-		if why := f.Lagging[node]; why != agentSilent && why != unregistered {
+		if why := f.Lagging[node]; why != nodepoll.AgentSilent && why != nodepoll.Unregistered {
 			f.Lagging[node] = "its agent is behind"
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"causeway/clustermesh/peering/addressplan"
+	"causeway/clustermesh/peering/nodepoll"
 	"causeway/clustermesh/peering/preflight"
 	"causeway/clustermesh/peering/records"
 	"causeway/identity"
@@ -88,7 +89,7 @@ func (s *podIPSwitch) run(ctx context.Context, steps int) error {
 	}
 	want := p.Applied()
 	want.RealIPs = &p.RealIPs
-	f, err := s.nodes.await(ctx, s.peer, want, followTimeout)
+	f, err := s.nodes.Await(ctx, s.peer, want, nodepoll.FollowTimeout)
 	if err != nil {
 		return err
 	}

@@ -6,6 +6,7 @@ import (
 
 	"causeway/clustermesh/peering"
 	"causeway/clustermesh/peering/addressplan"
+	"causeway/clustermesh/peering/nodepoll"
 	"causeway/clustermesh/peering/tokens"
 	"causeway/internal/clusterlabels"
 	"causeway/observe/api"
@@ -13,7 +14,7 @@ import (
 
 // Access is implemented by [peering.Decisions].
 type Access interface {
-	AwaitNodes(ctx context.Context, peer string) (peering.Followed, error)
+	AwaitNodes(ctx context.Context, peer string) (nodepoll.Followed, error)
 	Forget(ctx context.Context, peer string) (lifted string, err error)
 	SetLabels(ctx context.Context, peer string, labels clusterlabels.ClusterLabels) error
 	SetPodIPs(ctx context.Context, peer string, o peering.PodIPOptions) (peering.PodIPResult, error)

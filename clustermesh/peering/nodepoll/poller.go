@@ -1,4 +1,7 @@
-package peering
+// Package nodepoll asks a cluster's own nodes whether they have applied a peer's record,
+// which intents they have saved, and which networks they use. It asks them directly,
+// because the nodes that lag are those that cannot write to etcd.
+package nodepoll
 
 import (
 	"context"
@@ -15,29 +18,27 @@ import (
 
 	"causeway/clustermesh/internal/nodelink"
 	"causeway/clustermesh/peering/internal/peernet"
+	"causeway/clustermesh/peering/internal/process"
 	"causeway/clustermesh/peering/internal/rpc"
 	"causeway/clustermesh/peering/records"
 	"causeway/identity"
-	"causeway/internal/validate"
 	"causeway/internal/wait"
 )
 
-// Finding out whether this cluster's nodes have applied a peer's record. They are
-// asked directly, because the nodes that lag are those that cannot write to etcd.
-
 const (
-	// followTimeout is how long nodes get to apply a change.
-	followTimeout = 10 * time.Second
+	// FollowTimeout is how long nodes get to apply a change.
+	FollowTimeout = 10 * time.Second
 	followPoll    = 100 * time.Millisecond
-	// nodeTimeout limits one request to a node, and maxNodeCalls the concurrent ones.
-	nodeTimeout  = 3 * time.Second
+	// NodeTimeout limits one request to a node, and maxNodeCalls the concurrent ones.
+	NodeTimeout  = 3 * time.Second
 	maxNodeCalls = 64
 
 	// maxWitnesses is the number of nodes that are asked for the cluster's members.
 	maxWitnesses = 3
 
-	agentSilent  = "its agent does not respond"
-	unregistered = "it is running, but is not registered in etcd"
+	// These are two of the reasons in [Followed.Lagging].
+	AgentSilent  = "its agent does not respond"
+	Unregistered = "it is running, but is not registered in etcd"
 )
 
 var errNodeUnreachable = errors.New("the node is unreachable")
@@ -63,9 +64,9 @@ func lag(a, want records.Applied) string {
 	return nodelink.Sanitize(a.Pending)
 }
 
-// nodeReport is the response to methodReport.
-type nodeReport struct {
-	Report
+// AppliedReport is the part of a node's response to [rpc.MethodReport] that says what the
+// node enforces.
+type AppliedReport struct {
 	Applied *records.Applied `json:"applied,omitempty"`
 }
 
@@ -92,29 +93,18 @@ func (f Followed) Err() error {
 		strings.Join(named, ", "))
 }
 
-// AwaitNodes waits up to 10 s until all nodes have applied a peer's current record, or
-// its removal. It needs the CA key.
-func (d *Decisions) AwaitNodes(ctx context.Context, peer string) (Followed, error) {
-	if err := validate.Name("cluster", peer); err != nil {
-		return Followed{}, err
-	}
-	p, _, err := d.records.Get(ctx, peer)
-	if err != nil {
-		return Followed{}, err
-	}
-	return d.nodes.await(ctx, peer, p.Applied(), followTimeout)
+// Poller asks all nodes of this cluster.
+type Poller struct {
+	*process.Env
+	Auth    *nodelink.Authenticator
+	Network *peernet.Network
+	// Members returns the nodes that this process knows without etcd.
+	Members func() Members
 }
 
-// nodePoller asks all nodes of this cluster.
-type nodePoller struct {
-	*Config
-	auth    *nodelink.Authenticator
-	network *peernet.Network
-}
-
-// await asks each node at least once, and the lagging ones until timeout has passed.
+// Await asks each node at least once, and the lagging ones until timeout has passed.
 // A path change does not wait for dead nodes, which have no traffic to lose.
-func (n *nodePoller) await(
+func (p *Poller) Await(
 	ctx context.Context, peer string, want records.Applied, timeout time.Duration,
 ) (Followed, error) {
 	var f Followed
@@ -124,14 +114,14 @@ func (n *nodePoller) await(
 	for began, relist := time.Now(), true; ; {
 		if relist {
 			var err error
-			if nodes, err = registeredNodes(ctx, n.Config); err != nil {
+			if nodes, err = RegisteredNodes(ctx, p.Env); err != nil {
 				return Followed{}, err
 			}
 		}
 		nodes = slices.DeleteFunc(nodes, func(node identity.Node) bool { return followed[node.Name] })
-		responses := n.askAll(ctx, nodes, peer)
+		responses := p.askAll(ctx, nodes, peer)
 		if f.Lagging == nil {
-			running = n.runningNodes(ctx, nodes, responses)
+			running = p.runningNodes(ctx, nodes, responses)
 		}
 		f.Lagging = laggingNodes(nodes, responses, want)
 		for _, node := range nodes {
@@ -142,7 +132,7 @@ func (n *nodePoller) await(
 		}
 		pause := followPoll
 		for name := range running {
-			f.Lagging[name] = unregistered
+			f.Lagging[name] = Unregistered
 			pause = time.Second
 		}
 		f.Nodes = len(followed) + len(f.Lagging)
@@ -155,7 +145,7 @@ func (n *nodePoller) await(
 
 // runningNodes asks a few responsive nodes for the cluster's members. etcd lacks those
 // whose leases have expired, and those that have not returned since it lost its data.
-func (n *nodePoller) runningNodes(
+func (p *Poller) runningNodes(
 	ctx context.Context, nodes []identity.Node, responses map[string]*records.Applied,
 ) map[string]bool {
 	running := map[string]bool{}
@@ -165,10 +155,10 @@ func (n *nodePoller) runningNodes(
 			continue
 		}
 		asked++
-		err := n.call(ctx, node, methodMembers, nil,
+		err := p.call(ctx, node, rpc.MethodMembers, nil,
 			rpc.Each(func(name string) { running[nodelink.Sanitize(name)] = true }))
 		if err != nil {
-			n.Log.Debug("failed to ask a node for the cluster's members", "node", node.Name, "error", err)
+			p.Log.Debug("failed to ask a node for the cluster's members", "node", node.Name, "error", err)
 		}
 	}
 	return running
@@ -188,7 +178,7 @@ func laggingNodes(nodes []identity.Node, responses map[string]*records.Applied, 
 	for _, node := range nodes {
 		switch a, responded := responses[node.Name]; {
 		case !responded && !dead[node.Name]:
-			lagging[node.Name] = agentSilent
+			lagging[node.Name] = AgentSilent
 		case responded && lag(*a, want) != "":
 			lagging[node.Name] = lag(*a, want)
 		}
@@ -197,16 +187,16 @@ func laggingNodes(nodes []identity.Node, responses map[string]*records.Applied, 
 }
 
 // askAll returns the responses by node.
-func (n *nodePoller) askAll(ctx context.Context, nodes []identity.Node, peer string) map[string]*records.Applied {
+func (p *Poller) askAll(ctx context.Context, nodes []identity.Node, peer string) map[string]*records.Applied {
 	responses := map[string]*records.Applied{}
 	var mu sync.Mutex
 	var calls errgroup.Group
 	calls.SetLimit(maxNodeCalls)
 	for _, node := range nodes {
 		calls.Go(func() error {
-			var r nodeReport
-			if err := n.call(ctx, node, methodReport, peer, rpc.Into(&r)); err != nil || r.Applied == nil {
-				n.Log.Debug("failed to ask a node about a peer", "node", node.Name, "error", err)
+			var r AppliedReport
+			if err := p.call(ctx, node, rpc.MethodReport, peer, rpc.Into(&r)); err != nil || r.Applied == nil {
+				p.Log.Debug("failed to ask a node about a peer", "node", node.Name, "error", err)
 				return nil
 			}
 
@@ -221,20 +211,34 @@ func (n *nodePoller) askAll(ctx context.Context, nodes []identity.Node, peer str
 }
 
 // call calls a method of one node.
-func (n *nodePoller) call(
+func (p *Poller) call(
 	ctx context.Context, node identity.Node, method string, request any, receive func([]byte) error,
 ) error {
-	own, err := n.auth.PinOwnNodes()
+	own, err := p.Auth.PinOwnNodes()
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, nodeTimeout)
+	ctx, cancel := context.WithTimeout(ctx, NodeTimeout)
 	defer cancel()
 	at := netip.AddrPortFrom(node.Address, node.PeeringPort).String()
-	conn, err := n.network.Dialer(n.network.DialTCP).Connect(ctx, own, []string{at})
+	conn, err := p.Network.Dialer(p.Network.DialTCP).Connect(ctx, own, []string{at})
 	if err != nil {
 		return fmt.Errorf("%w: %w", errNodeUnreachable, err)
 	}
 	defer conn.Close()
 	return rpc.CallLocal(ctx, conn, method, request, receive)
+}
+
+// RegisteredNodes returns the nodes of this cluster that have an entry in etcd.
+func RegisteredNodes(ctx context.Context, env *process.Env) (nodes []identity.Node, err error) {
+	entries, err := env.Store.List(ctx, identity.NodesPrefix(env.Self.Cluster))
+	if err != nil {
+		return nil, fmt.Errorf("list the nodes: %w", err)
+	}
+	for _, e := range entries {
+		if node, err := identity.DecodeNode(e.Key, e.Value); err == nil {
+			nodes = append(nodes, node)
+		}
+	}
+	return nodes, nil
 }
