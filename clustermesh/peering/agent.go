@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"causeway/clustermesh/peering/castore"
+	"causeway/clustermesh/peering/internal/cakey"
 	"causeway/clustermesh/peering/nodepoll"
 	"causeway/clustermesh/peering/records"
 	"causeway/identity"
@@ -59,7 +60,7 @@ func NewNodeCredentials(node string, key ed25519.PrivateKey, ca *x509.Certificat
 // keyedAgent is the role of an agent with shared credentials. It reads the CA key
 // from etcd, serves the peering API and writes the records.
 type keyedAgent struct {
-	*caKey
+	*cakey.Source
 	localNode
 	*recordMaintainer
 }
@@ -67,7 +68,7 @@ type keyedAgent struct {
 func newKeyedAgent(cfg Config) *Service {
 	r := &keyedAgent{}
 	s := newService(cfg, r)
-	r.caKey = &caKey{Config: &s.Config}
+	r.Source = cakey.New(&s.Env, nil)
 	r.localNode = localNode{&s.Config, r, s.holders, s.nodes}
 	r.recordMaintainer = newRecordMaintainer(s)
 	return s
@@ -77,13 +78,16 @@ func (r *keyedAgent) run(ctx context.Context, s *Service, listener net.Listener)
 	port := newPort(s, s.api.services(noPairing{}), nodeServices(s, r.cluster()))
 	tasks, ctx := errgroup.WithContext(ctx)
 	tasks.Go(func() error { return s.holders.watch(ctx) })
-	tasks.Go(func() error { return r.caKey.watch(ctx) })
+	tasks.Go(func() error { return r.Source.Watch(ctx) })
 	tasks.Go(func() error { return s.renewer.Run(ctx) })
 	tasks.Go(func() error { return s.merger.run(ctx) })
 	tasks.Go(func() error { return s.rotator.run(ctx, s.holders) })
-	tasks.Go(func() error { return port.Serve(ctx, listener, r.serverTLS) })
+	tasks.Go(func() error { return port.Serve(ctx, listener, r.ServerTLS) })
 	return tasks.Wait()
 }
+
+// Seal does nothing, because agents with the CA key restore records themselves.
+func (*keyedAgent) Seal(*records.Peer) {}
 
 // keylessAgent is the role of an agent with node credentials. It passes the
 // peering API through to a CA holder, and asks one to update the records.
@@ -109,19 +113,19 @@ func (r *keylessAgent) run(ctx context.Context, s *Service, listener net.Listene
 	return tasks.Wait()
 }
 
-func (*NodeCredentials) authority(context.Context) (*pki.Authority, error) {
+func (*NodeCredentials) Authority(context.Context) (*pki.Authority, error) {
 	return nil, castore.ErrNoCAKey
 }
 
-func (c *NodeCredentials) credentials() (*x509.Certificate, *tls.Certificate, error) {
+func (c *NodeCredentials) Credentials() (*x509.Certificate, *tls.Certificate, error) {
 	return c.ca, &c.cert, nil
 }
 
-func (*NodeCredentials) servingCert() *x509.Certificate { return nil }
+func (*NodeCredentials) ServingCert() *x509.Certificate { return nil }
 
-func (*NodeCredentials) proofCert() *tls.Certificate { return nil }
+func (*NodeCredentials) ProofCert() *tls.Certificate { return nil }
 
-func (*NodeCredentials) seal(*records.Peer) {}
+func (*NodeCredentials) Seal(*records.Peer) {}
 
 // localNode is an agent's nodeAccess, which its Config provides.
 type localNode struct {

@@ -55,7 +55,7 @@ func (c *connect) join(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	authority, err := c.connector.keys.authority(ctx)
+	authority, err := c.connector.keys.Authority(ctx)
 	if err != nil {
 		return err
 	}

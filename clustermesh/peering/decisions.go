@@ -246,7 +246,7 @@ func (w *accessWatch) repairIntents(ctx context.Context) error {
 	if len(states) == 0 {
 		return nil
 	}
-	ca, err := w.role.authority(ctx)
+	ca, err := w.role.Authority(ctx)
 	if errors.Is(err, castore.ErrNoCAKey) {
 		return nil
 	}

@@ -76,7 +76,7 @@ func (d *Decisions) restoreNodesIntents(ctx context.Context, done *peerstore.Res
 func (d *Decisions) restoreSaved(
 	ctx context.Context, peer string, saved peerstore.State, b peerstore.Backup, done *peerstore.Restored,
 ) error {
-	ca, err := d.role.authority(ctx)
+	ca, err := d.role.Authority(ctx)
 	if err != nil {
 		return err
 	}

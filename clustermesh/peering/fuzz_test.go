@@ -26,6 +26,7 @@ import (
 
 	"causeway/clustermesh/peering/castore"
 	"causeway/clustermesh/peering/declaration"
+	"causeway/clustermesh/peering/internal/cakey"
 	"causeway/clustermesh/peering/internal/mergeplan"
 	"causeway/clustermesh/peering/internal/peeringtest"
 	"causeway/clustermesh/peering/internal/rpc"
@@ -65,7 +66,7 @@ func newHandlers(f *testing.F) *handlers {
 	c.network.Dial = func(context.Context, string, string) (net.Conn, error) {
 		return nil, errors.New("there is no network")
 	}
-	c.key().ca = c.authority
+	c.role.(*keyedAgent).Source = cakey.New(&c.Env, c.authority)
 	must(f, castore.Put(f.Context(), store, c.authority))
 	h := &handlers{cluster: c, server: c.api, secret: make([]byte, tokens.SecretSize)}
 	h.peer = samplePeer(f)

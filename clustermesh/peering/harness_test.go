@@ -26,6 +26,7 @@ import (
 	"causeway/clustermesh/gossip"
 	"causeway/clustermesh/internal/nodelink"
 	"causeway/clustermesh/peering/castore"
+	"causeway/clustermesh/peering/internal/cakey"
 	"causeway/clustermesh/peering/internal/peeringtest"
 	"causeway/clustermesh/peering/internal/rpc"
 	"causeway/clustermesh/peering/peercheck"
@@ -277,15 +278,15 @@ func (c *cluster) serveOn(listener net.Listener) {
 	})
 	c.t.Cleanup(c.stop)
 	testenv.Eventually(c.t, "the authority is known",
-		func() bool { _, err := c.key().serverTLS(nil); return err == nil })
+		func() bool { _, err := c.key().ServerTLS(nil); return err == nil })
 }
 
 // key returns the CA key of a cluster's Service, which may be a CA holder's.
-func (c *cluster) key() *caKey {
+func (c *cluster) key() *cakey.Source {
 	if r, ok := c.role.(*holderRole); ok {
-		return r.caKey
+		return r.Source
 	}
-	return c.role.(*keyedAgent).caKey
+	return c.role.(*keyedAgent).Source
 }
 
 // newConnect returns a connect that has not started, and whose events are dropped.

@@ -17,6 +17,7 @@ import (
 
 	"causeway/clustermesh/internal/nodelink"
 	"causeway/clustermesh/peering/declaration"
+	"causeway/clustermesh/peering/internal/cakey"
 	"causeway/clustermesh/peering/internal/coalesce"
 	"causeway/clustermesh/peering/internal/rpc"
 	"causeway/clustermesh/peering/peerstore"
@@ -89,7 +90,7 @@ func NewHolder(cfg HolderConfig) *Holder {
 	h.Known = h.agents.directory.ofPeer
 	h.paths.declared = h.declaredPath
 	h.Decisions.collect = h.agents.collectIntents
-	r.caKey = &caKey{Config: &h.Config, ca: cfg.Authority}
+	r.Source = cakey.New(&h.Env, cfg.Authority)
 	r.agentClient = h.agents
 	r.recordMaintainer = newRecordMaintainer(h.Service)
 	return h
@@ -98,7 +99,7 @@ func NewHolder(cfg HolderConfig) *Holder {
 // holderRole is the role of a Holder's Service. Its CA never changes, and it calls
 // an agent for the work that needs a node.
 type holderRole struct {
-	*caKey
+	*cakey.Source
 	*agentClient
 	*recordMaintainer
 	// restricted is true if the agents have no CA key.
@@ -118,13 +119,13 @@ func (r *holderRole) run(ctx context.Context, s *Service, forwarded net.Listener
 	tasks.Go(func() error { return s.holders.watchWork(ctx) })
 	tasks.Go(func() error { return s.merger.run(ctx) })
 	tasks.Go(func() error { return s.rotator.run(ctx, s.holders) })
-	tasks.Go(func() error { return port.Serve(ctx, forwarded, r.serverTLS) })
+	tasks.Go(func() error { return port.Serve(ctx, forwarded, r.ServerTLS) })
 	return tasks.Wait()
 }
 
-func (r *holderRole) seal(p *records.Peer) {
+func (r *holderRole) Seal(p *records.Peer) {
 	if r.restricted {
-		p.Seal = sealOf(r.ca, *p)
+		p.Seal = sealOf(r.cfg.Authority, *p)
 	}
 }
 

@@ -16,7 +16,7 @@ func (s *Service) SetRelay(ctx context.Context, peer string, allow bool) error {
 	if err := validate.Name("cluster", peer); err != nil {
 		return err
 	}
-	if _, err := s.role.authority(ctx); err != nil {
+	if _, err := s.role.Authority(ctx); err != nil {
 		return err
 	}
 	p, found, err := s.records.Get(ctx, peer)

@@ -288,7 +288,7 @@ func (v *server) admit(
 	ctx context.Context, local *localCluster, access peerstore.Administrator, t presentedToken, joiner preflight.Side, p records.Peer,
 	request []byte, unlocked kvstore.Condition,
 ) (cert []byte, err error) {
-	authority, err := v.keys.authority(ctx)
+	authority, err := v.keys.Authority(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -33,7 +33,7 @@ var errNoRing = errors.New("this node has not read the cluster's gossip keys fro
 
 // side returns the description of this cluster and its peers.
 func (l *localCluster) side(ctx context.Context) (preflight.Side, error) {
-	authority, err := l.keys.authority(ctx)
+	authority, err := l.keys.Authority(ctx)
 	if err != nil {
 		return preflight.Side{}, err
 	}

@@ -252,7 +252,7 @@ func impostor(t *testing.T, name string) (*tls.Config, net.Listener) {
 
 func (c *cluster) awaitServerTLS() (config *tls.Config, err error) {
 	testenv.Eventually(c.t, "a server certificate",
-		func() bool { config, err = c.key().serverTLS(nil); return err == nil })
+		func() bool { config, err = c.key().ServerTLS(nil); return err == nil })
 	return config, err
 }
 
@@ -262,7 +262,7 @@ func TestProofIsUselessToAnInterceptor(t *testing.T) {
 	declareBoth(east, west)
 	// It even has east's certificate, so only the TLS channel differs.
 	listener := tls.NewListener(mustGet[net.Listener](t)(net.Listen("tcp", "127.0.0.1:0")),
-		mustGet[*tls.Config](t)(east.key().serverTLS(nil)))
+		mustGet[*tls.Config](t)(east.key().ServerTLS(nil)))
 	acceptAll(t, listener, func(client net.Conn) {
 		server, err := tls.Dial("tcp", east.endpoint, nodelink.Pin{Cluster: "east", AnyCA: true}.TLS("", time.Now))
 		if err != nil {

@@ -18,9 +18,9 @@ import (
 // once, by [New] or [NewHolder]. Other components see only one of its parts.
 //
 //	role          keySource        nodeAccess   maintainer
-//	keyedAgent    caKey            localNode    recordMaintainer
+//	keyedAgent    cakey.Source     localNode    recordMaintainer
 //	keylessAgent  NodeCredentials  localNode    holderClient
-//	holderRole    caKey            agentClient  recordMaintainer
+//	holderRole    cakey.Source     agentClient  recordMaintainer
 type role interface {
 	keySource
 	nodeAccess
@@ -32,17 +32,17 @@ type role interface {
 
 // keySource holds a process's keys.
 type keySource interface {
-	// authority returns the CA with its key, or ErrNoCAKey.
-	authority(ctx context.Context) (*pki.Authority, error)
-	// credentials is [nodelink.Authenticator.Credentials].
-	credentials() (ca *x509.Certificate, own *tls.Certificate, err error)
-	// servingCert returns the peering API's certificate, or nil.
-	servingCert() *x509.Certificate
-	// proofCert returns the certificate that proves possession of the CA key to
+	// Authority returns the CA with its key, or ErrNoCAKey.
+	Authority(ctx context.Context) (*pki.Authority, error)
+	// Credentials is [nodelink.Authenticator.Credentials].
+	Credentials() (ca *x509.Certificate, own *tls.Certificate, err error)
+	// ServingCert returns the peering API's certificate, or nil.
+	ServingCert() *x509.Certificate
+	// ProofCert returns the certificate that proves possession of the CA key to
 	// peers, or nil.
-	proofCert() *tls.Certificate
-	// seal sets a record's Seal, if agents' copies of it must be verifiable.
-	seal(p *records.Peer)
+	ProofCert() *tls.Certificate
+	// Seal sets a record's Seal, if agents' copies of it must be verifiable.
+	Seal(p *records.Peer)
 }
 
 // nodeAccess provides the data and services that exist only on a node.

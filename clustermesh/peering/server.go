@@ -201,7 +201,7 @@ func (v *server) Renew(ctx context.Context, req *rpc.RenewRequest) (*rpc.RenewRe
 	if err != nil {
 		return nil, err
 	}
-	authority, err := v.keys.authority(ctx)
+	authority, err := v.keys.Authority(ctx)
 	if err != nil {
 		return nil, v.localFailure(err)
 	}

@@ -99,7 +99,7 @@ func newService(cfg Config, r role) *Service {
 	s.network.ProbedRTT = c.probedRTT
 	s.network.DialTransit = r.dialTransit
 	s.auth = &nodelink.Authenticator{
-		Self: c.Self, Credentials: r.credentials, LookupNode: r.lookupNode,
+		Self: c.Self, Credentials: r.Credentials, LookupNode: r.lookupNode,
 		Follows: func(cluster, user string) bool { return c.Follows != nil && c.Follows(cluster, user) },
 		Now:     func() time.Time { return c.Now() },
 	}
@@ -107,7 +107,7 @@ func newService(cfg Config, r role) *Service {
 	s.Keys = GossipKeys{role: r, holders: s.holders}
 	s.holderClient = newHolderClient(c, s.network, s.auth, s.holders)
 	s.records = &peerstore.Store{
-		Env: &c.Env, Authority: r.authority, Seal: r.seal,
+		Env: &c.Env, Authority: r.Authority, Seal: r.Seal,
 		OpenAdmin: func(ctx context.Context, ca *pki.Authority) (peerstore.Administrator, error) {
 			return c.Administer(ctx, ca)
 		},
@@ -118,7 +118,7 @@ func newService(cfg Config, r role) *Service {
 	s.tokens = &tokens.Store{Env: &c.Env}
 	s.client = &peerclient.Client{
 		Env: &c.Env, Network: s.network, Auth: s.auth, Known: c.known,
-		ProofCert: r.proofCert, DialTransit: r.dialTransit, HandleRejection: r.handleRejection,
+		ProofCert: r.ProofCert, DialTransit: r.dialTransit, HandleRejection: r.handleRejection,
 	}
 	s.flows = &nodelink.FlowClient{Auth: s.auth, Dialer: s.network.Dialer(s.network.DialTCP), Open: openFlows}
 	s.renewer = &renewal.Scheduler{Env: &c.Env, Network: s.network, Records: s.records, Request: r.renew}
@@ -160,20 +160,20 @@ func (s *Service) Run(ctx context.Context, listener net.Listener) error {
 // Authority returns this cluster's CA, loading it from the local etcd if
 // necessary. On a node with its own credentials it returns [castore.ErrNoCAKey].
 func (s *Service) Authority(ctx context.Context) (*pki.Authority, error) {
-	return s.role.authority(ctx)
+	return s.role.Authority(ctx)
 }
 
 // ServingCert returns this node's peering API server certificate, or nil if
 // none has been needed yet.
 func (s *Service) ServingCert() *x509.Certificate {
-	return s.role.servingCert()
+	return s.role.ServingCert()
 }
 
 // SignServer has the CA holder sign a CSR for a server on this node. It returns
 // the certificate and the CA's, as PEM. The certificate covers those of hosts that
 // [Holder] allows.
 func (s *Service) SignServer(ctx context.Context, request []byte, hosts []string) (cert, ca []byte, err error) {
-	own, _, err := s.role.credentials()
+	own, _, err := s.role.Credentials()
 	if err != nil {
 		return nil, nil, err
 	}

@@ -48,7 +48,7 @@ func (s *Service) SetPath(ctx context.Context, name string, o PathOptions, repor
 	if err := errors.Join(validate.Name("cluster", name), o.Path.Check()); err != nil {
 		return err
 	}
-	if _, err := s.role.authority(ctx); err != nil {
+	if _, err := s.role.Authority(ctx); err != nil {
 		return err
 	}
 	if _, err := s.Store.Get(ctx, declaredPrefix+name); err == nil && o.declaration == nil {

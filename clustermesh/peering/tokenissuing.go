@@ -18,7 +18,7 @@ import (
 func (l *localCluster) createToken(
 	ctx context.Context, store *tokens.Store, o tokens.Options, only string,
 ) (tokens.Token, error) {
-	authority, err := l.keys.authority(ctx)
+	authority, err := l.keys.Authority(ctx)
 	if err != nil {
 		return tokens.Token{}, err
 	}
