@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"causeway/k8s/install/internal/accesscontrols"
 	"causeway/k8s/install/options"
 	"causeway/k8s/rollback"
 )
@@ -31,7 +32,7 @@ func TestGatewayStaysWhileRoutesRestrictServices(t *testing.T) {
 	}{{"HTTPRoute", password, true}, {"HTTPRoute", "hsts: {}", false}, {"Service", password, false}} {
 		has := options.Options{Namespace: "causeway", Gateway: options.Gateway{Enabled: true}}
 
-		err := checkGatewayRemoval(t.Context(), restrictedCluster(t, c.target, c.fields).api, has, options.Options{})
+		err := accesscontrols.CheckGatewayRemoval(t.Context(), restrictedCluster(t, c.target, c.fields).api, has, options.Options{})
 		if (err != nil) != c.rejected || (err != nil && !strings.Contains(err.Error(), "shop/pay port http (HTTPRoute shop/pay)")) {
 			t.Errorf("%+v: removing the gateway: %v", c, err)
 		}

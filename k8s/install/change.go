@@ -7,10 +7,12 @@ import (
 	"slices"
 
 	"causeway/internal/helmvalues"
+	"causeway/k8s/install/internal/accesscontrols"
 	"causeway/k8s/install/internal/csidriver"
 	"causeway/k8s/install/internal/detect"
 	"causeway/k8s/install/internal/etcdstore"
 	"causeway/k8s/install/internal/naming"
+	"causeway/k8s/install/internal/preflight"
 	"causeway/k8s/install/options"
 )
 
@@ -50,7 +52,7 @@ func (c *Cluster) Plan(ctx context.Context, has, o *options.Options, p options.P
 				helmvalues.Name("cluster-id"), has.ClusterID, o.ClusterID, helmvalues.Setting("check", false))
 		}
 		if !p.SkipChecks {
-			f.Warnings, err = c.CheckAgentChange(ctx, *has, *o, p.SkipVirtual)
+			f.Warnings, err = c.preflight.CheckAgentChange(ctx, *has, *o, p.SkipVirtual)
 		}
 		// Values that no longer set a port get the one that a new release would.
 		unset := (has.VXLANPort != 0 && o.VXLANPort == 0) || (len(has.Ports.WireGuard) > 0 && len(o.Ports.WireGuard) == 0)
@@ -59,7 +61,7 @@ func (c *Cluster) Plan(ctx context.Context, has, o *options.Options, p options.P
 		}
 	} else {
 		if !p.SkipChecks {
-			if warnings, err = c.CheckPlatform(ctx, *o, p.SkipVirtual); err != nil {
+			if warnings, err = c.preflight.CheckPlatform(ctx, *o, p.SkipVirtual); err != nil {
 				return f, err
 			}
 		}
@@ -95,11 +97,11 @@ func (c *Cluster) Plan(ctx context.Context, has, o *options.Options, p options.P
 	}
 	// Do not ask for settings that are missing only because the mode is wrong.
 	if has == nil && !p.SkipChecks && (err != nil || len(o.PodCIDRs) == 0) {
-		if wrongMode := c.preflight.of(nil).checkNetwork(ctx, *o); errors.Is(wrongMode, errSecondPlugin) {
+		if wrongMode := c.preflight.Of(nil).CheckNetwork(ctx, *o); errors.Is(wrongMode, preflight.ErrSecondPlugin) {
 			return f, wrongMode
 		}
 		if err == nil {
-			err = c.preflight.checkPodCIDRSource(ctx, *o)
+			err = c.preflight.CheckPodCIDRSource(ctx, *o)
 		}
 	}
 	if err != nil || has != nil || o.Release != "" {
@@ -137,10 +139,10 @@ func (c *Cluster) admit(ctx context.Context, has *options.Options, o options.Opt
 		return fmt.Errorf("%s requires Kubernetes %s or later, whose admission policies limit the controller's "+
 			"access to Nodes", helmvalues.Setting("allocate-node-cidrs", true), naming.AdmissionSince)
 	}
-	if err := c.preflight.checkMonitoring(ctx, o); err != nil {
+	if err := c.preflight.CheckMonitoring(ctx, o); err != nil {
 		return err
 	}
-	if err := c.preflight.checkNoUninstall(ctx, o.Namespace); err != nil {
+	if err := c.preflight.CheckNoUninstall(ctx, o.Namespace); err != nil {
 		return err
 	}
 	driver := ""
@@ -148,7 +150,7 @@ func (c *Cluster) admit(ctx context.Context, has *options.Options, o options.Opt
 		if err := has.CheckChange(&o); err != nil {
 			return err
 		}
-		if err := checkGatewayRemoval(ctx, c.api, *has, o); err != nil {
+		if err := accesscontrols.CheckGatewayRemoval(ctx, c.api, *has, o); err != nil {
 			return err
 		}
 		driver = has.WorkloadIdentity.DriverName()
@@ -157,4 +159,10 @@ func (c *Cluster) admit(ctx context.Context, has *options.Options, o options.Opt
 		return err
 	}
 	return etcdstore.CheckData(ctx, c.api, o)
+}
+
+// CheckCluster runs preflight checks for the options and returns all failures
+// together.
+func (c *Cluster) CheckCluster(ctx context.Context, o options.Options) error {
+	return c.preflight.CheckCluster(ctx, o)
 }

@@ -33,7 +33,7 @@ func TestPlanOnADefaultKubeadmCluster(t *testing.T) {
 			err = o.Check()
 		}
 		if err == nil {
-			err = c.preflight.checkNetwork(t.Context(), o)
+			err = c.preflight.CheckNetwork(t.Context(), o)
 		}
 
 		got := fmt.Sprintf("%s, API server %s, etcd on %v", o.Mode, o.APIServer, o.Etcd.Nodes)

@@ -3,12 +3,15 @@ package install
 import (
 	"fmt"
 
+	corev1 "k8s.io/api/core/v1"
 	"sigs.k8s.io/yaml"
 
 	"causeway/internal/version"
+	"causeway/k8s"
 	"causeway/k8s/install/internal/chart"
 	"causeway/k8s/install/internal/crds"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/internal/preflight"
 	"causeway/k8s/install/internal/sweep"
 	"causeway/k8s/install/internal/valuesfile"
 	"causeway/k8s/install/options"
@@ -29,7 +32,7 @@ type: application
 version: ` + version.Development + `
 # The tag of the default image. A release has its own version here.
 appVersion: dev
-kubeVersion: ">=` + minimumVersion + `-0"
+kubeVersion: ">=` + preflight.MinimumVersion + `-0"
 `
 
 // GeneratedChartFiles returns the files of the Helm chart that are not source, by their paths.
@@ -99,4 +102,20 @@ func addTables(files map[string][]byte) error {
 		files["generated/"+name+".yaml"] = text
 	}
 	return nil
+}
+
+// supportedNodeAffinity keeps a DaemonSet that tolerates every taint off virtual
+// nodes, where its pods would stay pending and block rollouts.
+func supportedNodeAffinity() *corev1.Affinity {
+	var term corev1.NodeSelectorTerm
+	for _, v := range k8s.VirtualNodes {
+		term.MatchExpressions = append(term.MatchExpressions, corev1.NodeSelectorRequirement{
+			Key: v.Label, Operator: corev1.NodeSelectorOpNotIn, Values: []string{v.Value},
+		})
+	}
+	return &corev1.Affinity{NodeAffinity: &corev1.NodeAffinity{
+		RequiredDuringSchedulingIgnoredDuringExecution: &corev1.NodeSelector{
+			NodeSelectorTerms: []corev1.NodeSelectorTerm{term},
+		},
+	}}
 }

@@ -17,38 +17,15 @@ import (
 	"sigs.k8s.io/mcs-api/pkg/apis/v1beta1"
 
 	"causeway/internal/cilium"
-	"causeway/internal/helmvalues"
 	"causeway/internal/kinds"
 	"causeway/k8s"
 	"causeway/k8s/install/internal/detect"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/sweep"
-	"causeway/k8s/install/options"
 	"causeway/k8s/install/progress"
 	"causeway/k8s/watch"
 	"causeway/lb"
 )
-
-// checkCiliumMCS accepts Cilium's MCS-API only in standby, where agents yield to it.
-func (pf preflight) checkCiliumMCS(ctx context.Context, o options.Options, a *detect.CiliumAgents) error {
-	if !watch.CiliumEnables(cilium.MCSKey, a.Config, corev1.PodSpec{}) {
-		return nil
-	}
-	if !o.Standby {
-		return fmt.Errorf("%s has %s. Both ClusterMesh and Causeway would write ServiceImports: "+
-			`take over with %s and "clustermesh migrate mesh", and then set Cilium's clustermesh.mcsapi.enabled to false`,
-			a, cilium.MCSKey, helmvalues.Setting("standby", true))
-	}
-
-	_, err := pf.api.Core.Get().AbsPath("/apis", v1beta1.GroupVersion.String()).DoRaw(ctx)
-	if apierrors.IsNotFound(err) {
-		return fmt.Errorf("%s has %s, but the cluster does not serve %s, which Causeway needs to take it over: "+
-			"upgrade Cilium to 1.20, or the MCS-API's CRDs to 0.5", a, cilium.MCSKey, v1beta1.GroupVersion)
-	} else if err != nil {
-		return fmt.Errorf("the API server %s: discover %s: %w", pf.api.Host, v1beta1.GroupVersion, err)
-	}
-	return nil
-}
 
 // CiliumOperator is what Cilium's operator writes for ClusterMesh, for "clustermesh migrate mesh".
 type CiliumOperator struct {

@@ -7,6 +7,7 @@ import (
 	"causeway/k8s/install/internal/crds"
 	"causeway/k8s/install/internal/detect"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/internal/preflight"
 	"causeway/k8s/install/internal/rollout"
 )
 
@@ -14,7 +15,7 @@ import (
 type Cluster struct {
 	api       *kube.Client
 	detector  detect.Detector
-	preflight *preflight // a pointer keeps Cluster comparable
+	preflight *preflight.Checker // a pointer keeps Cluster comparable
 	crds      crds.Manager
 	rollouts  rollout.Waiter
 }
@@ -26,9 +27,8 @@ func Open(cfg *rest.Config) (*Cluster, error) {
 		return nil, err
 	}
 
-	det := detect.New(api)
-	c := &Cluster{api: api, detector: det, crds: crds.NewManager(api), rollouts: rollout.NewWaiter(api)}
-	c.preflight = &preflight{api, det, c.Installed}
+	c := &Cluster{api: api, detector: detect.New(api), crds: crds.NewManager(api), rollouts: rollout.NewWaiter(api)}
+	c.preflight = preflight.New(api, c.installedIfAny)
 	return c, nil
 }
 

@@ -75,6 +75,15 @@ func (c *Cluster) Installed(ctx context.Context, namespace string) (*options.Opt
 	return o, nil
 }
 
+// installedIfAny is Installed, but returns nil in place of ErrNotInstalled.
+func (c *Cluster) installedIfAny(ctx context.Context, namespace string) (*options.Options, error) {
+	o, err := c.Installed(ctx, namespace)
+	if errors.Is(err, ErrNotInstalled) {
+		return nil, nil
+	}
+	return o, err
+}
+
 func (c *Cluster) managedByHelm(namespace, release string) error {
 	return fmt.Errorf("%w by this command in the namespace %s of %s, but %w: "+
 		"use helm upgrade or helm uninstall for its release %s",
@@ -94,8 +103,8 @@ func (c *Cluster) helmRelease(ctx context.Context, namespace string) string {
 // Install creates or updates objects to match the options. It is idempotent. It
 // does not wait for pods; see Wait.
 func (c *Cluster) Install(ctx context.Context, o options.Options, s Settings) error {
-	has, err := c.Installed(ctx, o.Namespace)
-	if err != nil && !errors.Is(err, ErrNotInstalled) {
+	has, err := c.installedIfAny(ctx, o.Namespace)
+	if err != nil {
 		return err
 	}
 	if err := c.admit(ctx, has, o); err != nil {

@@ -18,6 +18,7 @@ import (
 	"causeway/k8s/install/internal/detect"
 	"causeway/k8s/install/internal/kubetest"
 	"causeway/k8s/install/internal/podnetwork"
+	"causeway/k8s/install/internal/preflight"
 	"causeway/k8s/install/internal/sample"
 	"causeway/k8s/install/options"
 	"causeway/k8s/install/progress"
@@ -156,7 +157,7 @@ func TestPlanNamesBothFlagsWithoutPodCIDRs(t *testing.T) {
 		o.APIServer = options.ParseAPIServer("192.0.2.1:6443")
 
 		_, err := c.Plan(t.Context(), nil, &o, options.Planning{})
-		if errors.Is(err, errNoPodCIDRs) != want {
+		if errors.Is(err, preflight.ErrNoPodCIDRs) != want {
 			t.Errorf("with the Node spec %s: %v", spec, err)
 		}
 	}

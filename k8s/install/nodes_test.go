@@ -51,7 +51,7 @@ func TestStoreThatHasItsPlaces(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		err = c.preflight.checkStore(t.Context(), o)
+		err = c.preflight.CheckStore(t.Context(), o)
 		if (installed && err != nil) || (!installed && (err == nil || !strings.Contains(err.Error(), "--etcd-members 1") ||
 			!strings.Contains(err.Error(), "--etcd-storage-class"))) {
 			t.Errorf("installed %v: %v", installed, err)

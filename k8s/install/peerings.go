@@ -18,16 +18,12 @@ import (
 	"causeway/clustermesh/peering"
 	"causeway/clustermesh/peering/declaration"
 	"causeway/clustermesh/peering/records"
-	"causeway/internal/kinds"
 	peerscope "causeway/internal/scope"
-	"causeway/k8s/install/internal/crds"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/progress"
 	"causeway/k8s/internal/peerings"
 	"causeway/k8s/watch"
 )
-
-func peeringCRD() kube.Entry { return crds.OfKind(kinds.Named(peerings.Kind)) }
 
 // keepUsed removes the CRD of a kind from the objects to delete, unless it is known
 // to have no objects.

@@ -9,6 +9,7 @@ import (
 
 	"causeway/clustermesh/peering/declaration"
 	"causeway/internal/dev/testenv"
+	"causeway/k8s/install/internal/crds"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/progress"
 	"causeway/k8s/internal/peerings"
@@ -34,7 +35,7 @@ func TestPeeringOriginAndUninstall(t *testing.T) {
 	unexpected := func(s progress.Step) { t.Errorf("%+v", s) }
 	c.markPeeringsUninstalled(ctx, unexpected) // There is no CRD yet.
 
-	crd := peeringCRD()
+	crd := crds.Peering()
 	west := kube.OfKind(peerings.APIVersion, peerings.Kind)
 	west.SetName("west")
 	west.Object["spec"] = map[string]any{"secretRef": map[string]any{"name": "west"}}

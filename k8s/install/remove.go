@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
@@ -275,4 +276,20 @@ func deleteOwn(ctx context.Context, api *kube.Client, e kube.Entry, report func(
 		}
 	}
 	return api.Delete(ctx, e, report)
+}
+
+// markPurged sets naming.AnnotationPurged for a later installation.
+func (c *Cluster) markPurged(ctx context.Context) error {
+	system := &corev1.Namespace{
+		Name:        metav1.NamespaceSystem,
+		Annotations: map[string]string{naming.AnnotationPurged: time.Now().UTC().Format(time.RFC3339)}}
+	e, err := kube.AsEntry(system)
+	if err != nil {
+		return err
+	}
+	kube.RemoveEmptyFields(e.Object)
+	if _, err := c.api.Resource(e).Apply(ctx, e.GetName(), e.Unstructured, kube.ApplyOptions(true, false)); err != nil {
+		return c.api.Explain(e, err)
+	}
+	return nil
 }

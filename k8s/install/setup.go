@@ -64,7 +64,7 @@ func (c *Cluster) checkRelease(ctx context.Context, p Preparation, report func(p
 		return nil, err
 	}
 	if !r.SkipChecks {
-		if err := c.preflight.of(has).checkCluster(ctx, *o); err != nil {
+		if err := c.preflight.Of(has).CheckCluster(ctx, *o); err != nil {
 			return nil, err
 		}
 	}

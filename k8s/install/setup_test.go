@@ -20,6 +20,7 @@ import (
 	"causeway/k8s/etcdkeeper"
 	"causeway/k8s/etcdkeeper/plan"
 	"causeway/k8s/install/internal/chart"
+	"causeway/k8s/install/internal/crds"
 	"causeway/k8s/install/internal/etcdstore"
 	"causeway/k8s/install/internal/jsontree"
 	"causeway/k8s/install/internal/kube"
@@ -241,9 +242,10 @@ func TestSetupRecognizesPodsOfALostInstallation(t *testing.T) {
 	r := newReleaseTest(t)
 	r.upgrade(sample.Minimal(), "")
 
-	crd, err := r.admin.api.Resource(peeringCRD()).Get(t.Context(), peeringCRD().GetName(), metav1.GetOptions{})
+	crd, err := r.admin.api.Resource(crds.Peering()).Get(t.Context(), crds.Peering().GetName(), metav1.GetOptions{})
 	r.must(nil, err)
 	runningPod(t, r.admin, "web", "node1", false)
+	reinstall := options.Options{Namespace: DefaultNamespace, Release: "causeway", Mode: options.ModeCNI}
 	for offset, ours := range map[time.Duration]bool{time.Minute: true, -time.Minute: false} {
 		pod, err := r.admin.CoreV1().Pods("default").Get(t.Context(), "web", metav1.GetOptions{})
 		r.must(nil, err)
@@ -252,7 +254,7 @@ func TestSetupRecognizesPodsOfALostInstallation(t *testing.T) {
 			LastTransitionTime: metav1.NewTime(crd.GetCreationTimestamp().Add(offset)),
 		}}
 		r.must(r.admin.CoreV1().Pods("default").UpdateStatus(t.Context(), pod, metav1.UpdateOptions{}))
-		if err := r.admin.preflight.checkUnused(t.Context()); (err == nil) != ours {
+		if err := r.admin.preflight.Of(nil).CheckNetwork(t.Context(), reinstall); (err == nil) != ours {
 			t.Errorf("with a pod that started %v after the installation: %v", offset, err)
 		}
 	}

@@ -15,6 +15,7 @@ import (
 
 	"causeway/internal/helmvalues"
 	"causeway/internal/kinds"
+	"causeway/k8s/install/internal/accesscontrols"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/options"
 	"causeway/k8s/rollback"
@@ -37,25 +38,25 @@ func (c *Cluster) controlsIgnoredBy06(ctx context.Context, o options.Options) ([
 	if o.Gateway.Enabled {
 		return nil, nil
 	}
-	return restrictions(ctx, c.api, o, serviceControls)
+	return accesscontrols.Find(ctx, c.api, o, accesscontrols.ServiceKinds)
 }
 
 func (c *Cluster) controlClosures(ctx context.Context, o options.Options) (lines []string, err error) {
-	kinds := serviceControls
+	kinds := accesscontrols.ServiceKinds
 	if o.Gateway.Enabled {
-		kinds = slices.Concat(kinds, meshRoutes)
+		kinds = slices.Concat(kinds, accesscontrols.RouteKinds)
 	}
-	all, err := restrictions(ctx, c.api, o, kinds)
+	all, err := accesscontrols.Find(ctx, c.api, o, kinds)
 	if len(all) > 0 && !o.Gateway.Enabled {
 		lines = append(lines, fmt.Sprintf("these access controls will take effect without the gateway: %s; "+
-			"delete those that you do not want", describeRestrictions(all)))
+			"delete those that you do not want", accesscontrols.Describe(all)))
 	}
 
 	guarded := slices.DeleteFunc(all, func(r gateway.Restriction) bool { return !r.GuardsPods })
 	if len(guarded) > 0 {
 		lines = append(lines, fmt.Sprintf("the pods of these ports will refuse the clients that have not authenticated, "+
 			"also through other Services: %s; after the upgrade, list their scrapers in directClients",
-			describeRestrictions(guarded)))
+			accesscontrols.Describe(guarded)))
 	}
 	return lines, err
 }
@@ -161,7 +162,7 @@ func unreadClosure(i *networkingv1.Ingress, services map[lb.Name]map[string]stri
 func (c *Cluster) addControlLosses(ctx context.Context, o options.Options, lost *rollback.Losses) error {
 	all, err := c.controlsIgnoredBy06(ctx, o)
 	for _, r := range all {
-		lost.Add(ignoredControls, describeRestrictions([]gateway.Restriction{r}))
+		lost.Add(ignoredControls, accesscontrols.Describe([]gateway.Restriction{r}))
 	}
 	return err
 }

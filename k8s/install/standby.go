@@ -8,39 +8,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"causeway/internal/cilium"
-	"causeway/internal/helmvalues"
-	"causeway/k8s/install/internal/detect"
 	"causeway/k8s/install/internal/kube"
-	"causeway/k8s/install/options"
 )
-
-// checkStandby requires the option wherever ClusterMesh runs, and rejects it where
-// nothing would carry the traffic. a may be nil.
-func (pf preflight) checkStandby(ctx context.Context, o options.Options, a *detect.CiliumAgents) error {
-	switch {
-	case a == nil && o.Standby:
-		return fmt.Errorf("%s needs %s, in a cluster that runs Cilium",
-			helmvalues.Setting("standby", true), helmvalues.Setting("mode", "chained"))
-	case a == nil:
-		return nil
-	}
-	if err := pf.checkCiliumMCS(ctx, o, a); err != nil {
-		return err
-	}
-	evidence, err := pf.detector.CiliumMesh(ctx, a)
-	switch {
-	case err != nil || o.Standby == (evidence != ""):
-		return err
-	case !o.Standby:
-		return fmt.Errorf("%s has ClusterMesh enabled (%s), and %s", a, evidence, cilium.MeshAdvice())
-	}
-	state, err := meshHandover(ctx, pf.api, o.Namespace)
-	if (err != nil && !kube.Unreadable(err)) || (err == nil && state.Finished) {
-		return err
-	}
-	return fmt.Errorf("%s has no ClusterMesh that could carry the traffic in standby: %s",
-		a, helmvalues.Pass(helmvalues.Setting("standby", false)))
-}
 
 // MeshHandover is the stored state of "clustermesh migrate mesh".
 type MeshHandover struct {
@@ -51,16 +20,11 @@ type MeshHandover struct {
 
 // ReadMeshHandover returns the state of the installation in a namespace.
 func ReadMeshHandover(ctx context.Context, c *Cluster, namespace string) (*MeshHandover, error) {
-	return meshHandover(ctx, c.api, namespace)
-}
-
-func meshHandover(ctx context.Context, api *kube.Client, namespace string) (h *MeshHandover, err error) {
-	h = &MeshHandover{api: api}
-	if h.object, err = kube.Get[corev1.ConfigMap](ctx, api, namespace, cilium.HandoverName); err != nil {
-		return nil, fmt.Errorf("the API server %s: namespace %s: %w", api.Host, namespace, err)
+	object, state, err := c.detector.MeshHandover(ctx, namespace)
+	if err != nil {
+		return nil, err
 	}
-	h.Handover, err = cilium.ParseHandover(h.object.Data[cilium.HandoverKey])
-	return h, err
+	return &MeshHandover{Handover: state, api: c.api, object: object}, nil
 }
 
 // Set fails if somebody else has changed the state since it was read.

@@ -3,9 +3,7 @@ package install
 import (
 	"context"
 	"fmt"
-	"slices"
 
-	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
@@ -35,19 +33,6 @@ func (c *Cluster) needsNodeRestore(ctx context.Context, o *options.Options) (boo
 	}
 	// Without pods, an earlier uninstall may have missed a node.
 	return o.Mode == options.ModeChained || len(pods) == 0, nil
-}
-
-// checkNoUninstall rejects a change during an uninstall, whose pods would undo it.
-func (pf preflight) checkNoUninstall(ctx context.Context, namespace string) error {
-	all, err := kube.List[appsv1.DaemonSet](ctx, pf.api, namespace, metav1.ListOptions{})
-	if err != nil && !kube.Unreadable(err) {
-		return fmt.Errorf("the API server %s: list DaemonSets: %w", pf.api.Host, err)
-	}
-	if slices.ContainsFunc(all, func(d appsv1.DaemonSet) bool { return d.Name == naming.Undo }) {
-		return fmt.Errorf("an uninstall has not finished (DaemonSet %s/%s): run clustermesh uninstall again first",
-			namespace, naming.Undo)
-	}
-	return nil
 }
 
 // undoSteps is the number of the undo DaemonSet's init containers.

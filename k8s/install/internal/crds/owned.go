@@ -9,6 +9,7 @@ import (
 	"causeway/internal/kinds"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/naming"
+	"causeway/k8s/internal/peerings"
 )
 
 // Owned returns the CRDs that are ordinary objects of the installation: nobody
@@ -41,3 +42,6 @@ func retainAnnotations() map[string]string {
 		"kustomize.toolkit.fluxcd.io/prune": "disabled",
 	}
 }
+
+// Peering identifies the CRD of Peerings.
+func Peering() kube.Entry { return OfKind(kinds.Named(peerings.Kind)) }

@@ -127,3 +127,14 @@ func (a *CiliumAgents) warnings(cluster string) []string {
 	}
 	return warnings
 }
+
+// MeshHandover returns the state of "clustermesh migrate mesh", and the ConfigMap that stores it.
+func (det Detector) MeshHandover(ctx context.Context, namespace string) (*corev1.ConfigMap, cilium.Handover, error) {
+	object, err := kube.Get[corev1.ConfigMap](ctx, det.api, namespace, cilium.HandoverName)
+	if err != nil {
+		return nil, cilium.Handover{}, fmt.Errorf("the API server %s: namespace %s: %w", det.api.Host, namespace, err)
+	}
+
+	state, err := cilium.ParseHandover(object.Data[cilium.HandoverKey])
+	return object, state, err
+}

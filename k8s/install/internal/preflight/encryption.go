@@ -1,4 +1,4 @@
-package install
+package preflight
 
 import (
 	"context"
@@ -15,8 +15,8 @@ import (
 )
 
 // checkEncryption rejects the primary plugins whose traffic cannot be encrypted
-// safely. checkCilium covers Cilium.
-func (pf preflight) checkEncryption(ctx context.Context, o options.Options) error {
+// safely. CheckCilium covers Cilium.
+func (pf Checker) checkEncryption(ctx context.Context, o options.Options) error {
 	if !o.EncryptsPods() {
 		return nil
 	}

@@ -1,4 +1,4 @@
-package install
+package preflight
 
 import (
 	"context"
@@ -22,27 +22,11 @@ import (
 // needs. Vendors backport them, so only the agent's probes reject a kernel.
 const minimumKernel = "6.1"
 
-// supportedNodeAffinity keeps a DaemonSet that tolerates every taint off virtual
-// nodes, where its pods would stay pending and block rollouts.
-func supportedNodeAffinity() *corev1.Affinity {
-	var term corev1.NodeSelectorTerm
-	for _, v := range k8s.VirtualNodes {
-		term.MatchExpressions = append(term.MatchExpressions, corev1.NodeSelectorRequirement{
-			Key: v.Label, Operator: corev1.NodeSelectorOpNotIn, Values: []string{v.Value},
-		})
-	}
-	return &corev1.Affinity{NodeAffinity: &corev1.NodeAffinity{
-		RequiredDuringSchedulingIgnoredDuringExecution: &corev1.NodeSelector{
-			NodeSelectorTerms: []corev1.NodeSelectorTerm{term},
-		},
-	}}
-}
-
 // CheckPlatform rejects a new installation on a platform where Causeway cannot
 // work. It returns warnings, as about nodes that get no agent. Windows nodes are
 // always left out, and virtual ones only with skipVirtual.
-func (c *Cluster) CheckPlatform(ctx context.Context, o options.Options, skipVirtual bool) (warnings []string, err error) {
-	s, err := podnetwork.Take(ctx, c.api)
+func (pf Checker) CheckPlatform(ctx context.Context, o options.Options, skipVirtual bool) (warnings []string, err error) {
+	s, err := podnetwork.Take(ctx, pf.api)
 	if err != nil {
 		return nil, err
 	}

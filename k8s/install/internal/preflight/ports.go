@@ -1,4 +1,4 @@
-package install
+package preflight
 
 import (
 	"cmp"
@@ -15,7 +15,7 @@ import (
 
 // checkPorts rejects a port that the cluster's CNI plugin uses. Only one of the
 // two could bind it, so a reboot could take the node's pod network down.
-func (pf preflight) checkPorts(ctx context.Context, o options.Options) error {
+func (pf Checker) checkPorts(ctx context.Context, o options.Options) error {
 	if o.Mode != options.ModeChained {
 		return nil
 	}

@@ -1,8 +1,7 @@
-package install
+package preflight
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 
@@ -16,13 +15,13 @@ import (
 	"causeway/k8s/install/options"
 )
 
-// errNoPodCIDRs names both options, so that the user does not find them one error at a time.
-var errNoPodCIDRs = helmvalues.Errorf("neither the cluster nor any Node has a pod CIDR: set %s to an unused CIDR, "+
+// ErrNoPodCIDRs names both options, so that the user does not find them one error at a time.
+var ErrNoPodCIDRs = helmvalues.Errorf("neither the cluster nor any Node has a pod CIDR: set %s to an unused CIDR, "+
 	"such as 10.244.0.0/16, and enable %s",
 	helmvalues.Name("pod-cidr"), helmvalues.Setting("allocate-node-cidrs", true))
 
-// checkPodCIDRSource rejects a cluster that has no pod CIDRs at all, as after a plain kubeadm init.
-func (pf preflight) checkPodCIDRSource(ctx context.Context, o options.Options) error {
+// CheckPodCIDRSource rejects a cluster that has no pod CIDRs at all, as after a plain kubeadm init.
+func (pf Checker) CheckPodCIDRSource(ctx context.Context, o options.Options) error {
 	if o.Mode != options.ModeCNI || len(o.PodCIDRs) > 0 || o.NodeCIDRs.Allocate {
 		return nil
 	}
@@ -30,7 +29,7 @@ func (pf preflight) checkPodCIDRSource(ctx context.Context, o options.Options) e
 	// If the Nodes cannot be read, Options.Check gives general advice.
 	nodes, err := kube.List[corev1.Node](ctx, pf.api, "", metav1.ListOptions{})
 	if err == nil && lackPodCIDRs(nodes) {
-		return errNoPodCIDRs
+		return ErrNoPodCIDRs
 	}
 	return nil
 }
@@ -43,11 +42,11 @@ func lackPodCIDRs(nodes []corev1.Node) bool {
 }
 
 // checkNodeCIDRs rejects a new installation whose nodes would get no pod CIDR.
-func (pf preflight) checkNodeCIDRs(ctx context.Context, o options.Options) error {
+func (pf Checker) checkNodeCIDRs(ctx context.Context, o options.Options) error {
 	if o.Mode != options.ModeCNI {
 		return nil
 	}
-	if _, err := pf.installed(ctx, o.Namespace); !errors.Is(err, ErrNotInstalled) {
+	if has, err := pf.installed(ctx, o.Namespace); has != nil || err != nil {
 		return err
 	}
 	nodes, err := kube.List[corev1.Node](ctx, pf.api, "", metav1.ListOptions{})

@@ -1,8 +1,7 @@
-package install
+package preflight
 
 import (
 	"context"
-	_ "embed"
 	"fmt"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -13,13 +12,8 @@ import (
 	"causeway/k8s/install/options"
 )
 
-// Rules holds the Prometheus alerting rules documented in docs/use/alerts.md.
-//
-//go:embed alerts.yaml
-var Rules string
-
-// checkMonitoring rejects objects whose CRD the cluster does not have.
-func (pf preflight) checkMonitoring(ctx context.Context, o options.Options) error {
+// CheckMonitoring rejects objects whose CRD the cluster does not have.
+func (pf Checker) CheckMonitoring(ctx context.Context, o options.Options) error {
 	if o.Release != "" { // Helm rejects them itself, and a parent chart may add the CRDs after the hook.
 		return nil
 	}

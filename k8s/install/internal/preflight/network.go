@@ -1,4 +1,4 @@
-package install
+package preflight
 
 import (
 	"context"
@@ -12,14 +12,15 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"causeway/internal/helmvalues"
+	"causeway/k8s/install/internal/crds"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/naming"
 	"causeway/k8s/install/internal/podnetwork"
 	"causeway/k8s/install/options"
 )
 
-// checkNetwork rejects ModeCNI in a cluster that already has a pod network.
-func (pf preflight) checkNetwork(ctx context.Context, o options.Options) error {
+// CheckNetwork rejects ModeCNI in a cluster that already has a pod network.
+func (pf Checker) CheckNetwork(ctx context.Context, o options.Options) error {
 	if o.Mode != options.ModeCNI {
 		return nil
 	}
@@ -31,7 +32,7 @@ func (pf preflight) checkNetwork(ctx context.Context, o options.Options) error {
 	for _, d := range all {
 		if d.Namespace == o.Namespace {
 			// Helm may have installed it. But kubectl creates a new release's with its Job.
-			ours = ours || (d.Name == AgentName && o.Release == "")
+			ours = ours || (d.Name == naming.Agent && o.Release == "")
 			continue
 		}
 		if name, ok := podnetwork.Plugins[d.Name]; ok {
@@ -39,32 +40,34 @@ func (pf preflight) checkNetwork(ctx context.Context, o options.Options) error {
 				name, d.Namespace, d.Name))
 		}
 	}
-	if _, err := pf.installed(ctx, o.Namespace); ours || err == nil {
+	if ours {
 		return nil
-	} else if !errors.Is(err, ErrNotInstalled) {
+	}
+	if has, err := pf.installed(ctx, o.Namespace); has != nil || err != nil {
 		return err
 	}
 	return pf.checkUnused(ctx)
 }
 
-var errSecondPlugin = errors.New("cannot be a second CNI plugin")
+// ErrSecondPlugin means that the cluster has a pod network, so the mode must be chained.
+var ErrSecondPlugin = errors.New("cannot be a second CNI plugin")
 
 func anotherNetwork(how string) error {
 	return fmt.Errorf("%s, and Causeway %w: %s to keep the existing pod network",
-		how, errSecondPlugin, helmvalues.Pass(helmvalues.Setting("mode", options.ModeChained)))
+		how, ErrSecondPlugin, helmvalues.Pass(helmvalues.Setting("mode", options.ModeChained)))
 }
 
 // checkUnused rejects a cluster whose pod network comes from anything but an
 // earlier installation. Not every CNI plugin has a DaemonSet; k3s embeds its
 // own. But with any plugin, pods have addresses and nodes are ready.
-func (pf preflight) checkUnused(ctx context.Context) error {
+func (pf Checker) checkUnused(ctx context.Context) error {
 	former, err := pf.purgedAt(ctx)
 	if err != nil {
 		return err
 	}
 	// The Peering CRD outlives a deleted namespace and a Helm release. Pods and
 	// nodes that got their network after its creation got it from Causeway.
-	crd := peeringCRD()
+	crd := crds.Peering()
 	var since time.Time
 	if has, err := pf.api.Resource(crd).Get(ctx, crd.GetName(), metav1.GetOptions{}); err == nil {
 		since = has.GetCreationTimestamp().Time
@@ -118,7 +121,7 @@ func networkedAt(p *corev1.Pod) *metav1.Time {
 }
 
 // purgedAt returns when the last installation was purged, or the zero Time.
-func (pf preflight) purgedAt(ctx context.Context) (at time.Time, err error) {
+func (pf Checker) purgedAt(ctx context.Context) (at time.Time, err error) {
 	system, err := kube.Get[corev1.Namespace](ctx, pf.api, "", metav1.NamespaceSystem)
 	if apierrors.IsNotFound(err) {
 		return at, nil
@@ -135,18 +138,19 @@ func (pf preflight) purgedAt(ctx context.Context) (at time.Time, err error) {
 	return at, nil
 }
 
-// markPurged sets naming.AnnotationPurged for a later installation.
-func (c *Cluster) markPurged(ctx context.Context) error {
-	system := &corev1.Namespace{
-		Name:        metav1.NamespaceSystem,
-		Annotations: map[string]string{naming.AnnotationPurged: time.Now().UTC().Format(time.RFC3339)}}
-	e, err := kube.AsEntry(system)
+// checkAddresses rejects routing by node CIDR behind a plugin with its own IPAM.
+// Agents could connect none of its pods, so no new pod would start.
+func (pf Checker) checkAddresses(ctx context.Context, o options.Options) error {
+	if o.Mode != options.ModeChained || o.RouteByAddress {
+		return nil
+	}
+	s, err := podnetwork.Take(ctx, pf.api)
 	if err != nil {
 		return err
 	}
-	kube.RemoveEmptyFields(e.Object)
-	if _, err := c.api.Resource(e).Apply(ctx, e.GetName(), e.Unstructured, kube.ApplyOptions(true, false)); err != nil {
-		return c.api.Explain(e, err)
+	if why := s.OutsideNodeCIDRs(); why != "" {
+		return fmt.Errorf("routing by node CIDR cannot work, because %s: install with %s",
+			why, helmvalues.Setting("route-by-address", true))
 	}
 	return nil
 }

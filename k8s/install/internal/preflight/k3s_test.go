@@ -1,4 +1,4 @@
-package install
+package preflight
 
 import (
 	"testing"

@@ -1,4 +1,6 @@
-package install
+// Package accesscontrols finds the Services that routes and policies restrict, so that no change
+// of an installation opens or closes them unnoticed.
+package accesscontrols
 
 import (
 	"context"
@@ -16,15 +18,15 @@ import (
 )
 
 var (
-	// serviceControls are the kinds that can restrict a Service in every installation.
-	serviceControls = []string{routing.KindRoutePolicy, routing.KindEnvoyConfig, routing.KindClusterwideEnvoyConfig}
-	// meshRoutes can do so with the gateway.
-	meshRoutes = []string{routing.KindHTTPRoute, routing.KindGRPCRoute}
+	// ServiceKinds are the kinds that can restrict a Service in every installation.
+	ServiceKinds = []string{routing.KindRoutePolicy, routing.KindEnvoyConfig, routing.KindClusterwideEnvoyConfig}
+	// RouteKinds can do so with the gateway.
+	RouteKinds = []string{routing.KindHTTPRoute, routing.KindGRPCRoute}
 )
 
-// restrictions returns the Service ports to which some kinds give an access control. It reads no
+// Find returns the Service ports to which some kinds give an access control. It reads no
 // Secrets: a control without its Secret restricts the same ports.
-func restrictions(ctx context.Context, api *kube.Client, has options.Options, kinds []string) ([]gateway.Restriction, error) {
+func Find(ctx context.Context, api *kube.Client, has options.Options, kinds []string) ([]gateway.Restriction, error) {
 	reader, err := objects.NewReader(api.Config)
 	if err != nil {
 		return nil, err
@@ -50,7 +52,8 @@ func restrictions(ctx context.Context, api *kube.Client, has options.Options, ki
 	return translator.Restrictions(), nil
 }
 
-func describeRestrictions(all []gateway.Restriction) string {
+// Describe names the restricted ports, each with the object that restricts it.
+func Describe(all []gateway.Restriction) string {
 	var names []string
 	for _, r := range all {
 		for _, by := range r.By {
@@ -67,22 +70,22 @@ func nameSome(names []string) string {
 	return strings.Join(phrase.Shorten(names, maxNamed, "and %d more"), ", ")
 }
 
-// checkGatewayRemoval rejects a change that would open the Services that mesh routes restrict.
-func checkGatewayRemoval(ctx context.Context, api *kube.Client, has, o options.Options) error {
+// CheckGatewayRemoval rejects a change that would open the Services that mesh routes restrict.
+func CheckGatewayRemoval(ctx context.Context, api *kube.Client, has, o options.Options) error {
 	if !has.Gateway.Enabled || o.Gateway.Enabled {
 		return nil
 	}
-	all, err := restrictions(ctx, api, has, slices.Concat(serviceControls, meshRoutes))
+	all, err := Find(ctx, api, has, slices.Concat(ServiceKinds, RouteKinds))
 	if err != nil {
 		return err
 	}
 
 	all = slices.DeleteFunc(all, func(r gateway.Restriction) bool {
-		return !slices.ContainsFunc(r.By, func(by routing.ID) bool { return slices.Contains(meshRoutes, by.Kind) })
+		return !slices.ContainsFunc(r.By, func(by routing.ID) bool { return slices.Contains(RouteKinds, by.Kind) })
 	})
 	if len(all) == 0 {
 		return nil
 	}
 	return fmt.Errorf("without the gateway, these Services would lose the access controls of their routes: "+
-		"%s: delete those routes first, or keep the gateway", describeRestrictions(all))
+		"%s: delete those routes first, or keep the gateway", Describe(all))
 }

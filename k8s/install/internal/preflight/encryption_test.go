@@ -1,4 +1,4 @@
-package install
+package preflight
 
 import (
 	"errors"
@@ -11,18 +11,18 @@ import (
 )
 
 func TestPluginsThatCannotBeEncrypted(t *testing.T) {
-	with := func(name, container string) *Cluster {
-		return clusterOf(t, map[string]string{"daemonsets": kubetest.DaemonSets(name, container)})
+	with := func(name, container string) Checker {
+		return checkerOf(t, map[string]string{"daemonsets": kubetest.DaemonSets(name, container)})
 	}
-	for want, c := range map[string]*Cluster{
+	for want, c := range map[string]Checker{
 		"":                   with("aws-node", "args: [--enable-network-policy=true]"),
 		"security groups":    with("aws-node", "env: [{name: ENABLE_POD_ENI, value: 'true'}]"),
 		"Open vSwitch":       with("antrea-agent", ""),
-		"Cilium's WireGuard": ciliumCluster(t, "cilium", "", "", nil),
+		"Cilium's WireGuard": withCilium(t, "cilium", "", "", nil),
 	} {
 		check := func(mode identity.Encryption) error {
 			o := options.Options{Mode: options.ModeChained, RouteByAddress: true, Encryption: mode}
-			return errors.Join(c.preflight.checkEncryption(t.Context(), o), c.preflight.checkCilium(t.Context(), o))
+			return errors.Join(c.checkEncryption(t.Context(), o), c.CheckCilium(t.Context(), o))
 		}
 		if err := check(identity.EncryptAll); (err == nil) != (want == "") || (err != nil && !strings.Contains(err.Error(), want)) {
 			t.Errorf("got %v, want %q", err, want)

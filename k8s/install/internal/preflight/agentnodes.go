@@ -1,4 +1,4 @@
-package install
+package preflight
 
 import (
 	"context"
@@ -24,30 +24,30 @@ import (
 // CheckAgentChange checks which nodes get an agent when options already exist.
 // It checks the platform after an uninstall that kept the options, and for a
 // new node selector. It rejects a change that takes the agent off a node.
-func (c *Cluster) CheckAgentChange(
+func (pf Checker) CheckAgentChange(
 	ctx context.Context, has, wanted options.Options, skipVirtual bool,
 ) (warnings []string, err error) {
-	_, err = kube.Get[appsv1.DaemonSet](ctx, c.api, has.Namespace, AgentName)
+	_, err = kube.Get[appsv1.DaemonSet](ctx, pf.api, has.Namespace, naming.Agent)
 	switch {
 	case apierrors.IsNotFound(err):
-		return c.CheckPlatform(ctx, wanted, skipVirtual)
+		return pf.CheckPlatform(ctx, wanted, skipVirtual)
 	case err != nil:
-		return nil, fmt.Errorf("the API server %s: %w", c.api.Host, err)
+		return nil, fmt.Errorf("the API server %s: %w", pf.api.Host, err)
 	case maps.Equal(has.Agent.NodeSelector, wanted.Agent.NodeSelector) &&
 		reflect.DeepEqual(has.Agent.Tolerations, wanted.Agent.Tolerations):
 		return nil, nil
 	}
-	nodes, err := kube.List[corev1.Node](ctx, c.api, "", metav1.ListOptions{})
+	nodes, err := kube.List[corev1.Node](ctx, pf.api, "", metav1.ListOptions{})
 	if err != nil {
-		return nil, fmt.Errorf("the API server %s: list Nodes: %w", c.api.Host, err)
+		return nil, fmt.Errorf("the API server %s: list Nodes: %w", pf.api.Host, err)
 	}
-	if nodes, err = withoutFailedAgents(ctx, c.api, has.Namespace, nodes); err != nil {
+	if nodes, err = withoutFailedAgents(ctx, pf.api, has.Namespace, nodes); err != nil {
 		return nil, err
 	}
 	if err := checkAgentsStay(nodes, has.Agent.Workload, wanted.Agent.Workload); err != nil {
 		return nil, err
 	}
-	return c.CheckPlatform(ctx, wanted, true) // Virtual nodes were accepted at installation.
+	return pf.CheckPlatform(ctx, wanted, true) // Virtual nodes were accepted at installation.
 }
 
 // checkAgentsStay rejects settings that exclude a node with an agent. Nothing
