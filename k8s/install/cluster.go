@@ -9,15 +9,17 @@ import (
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/preflight"
 	"causeway/k8s/install/internal/rollout"
+	"causeway/k8s/install/internal/uninstall"
 )
 
 // Cluster is a client for a Kubernetes cluster's API server.
 type Cluster struct {
-	api       *kube.Client
-	detector  detect.Detector
-	preflight *preflight.Checker // a pointer keeps Cluster comparable
-	crds      crds.Manager
-	rollouts  rollout.Waiter
+	api         *kube.Client
+	detector    detect.Detector
+	preflight   *preflight.Checker // a pointer keeps Cluster comparable
+	crds        crds.Manager
+	rollouts    rollout.Waiter
+	uninstaller uninstall.Uninstaller
 }
 
 // Open returns a client without connecting.
@@ -27,7 +29,10 @@ func Open(cfg *rest.Config) (*Cluster, error) {
 		return nil, err
 	}
 
-	c := &Cluster{api: api, detector: detect.New(api), crds: crds.NewManager(api), rollouts: rollout.NewWaiter(api)}
+	c := &Cluster{
+		api: api, detector: detect.New(api), crds: crds.NewManager(api), rollouts: rollout.NewWaiter(api),
+		uninstaller: uninstall.New(api),
+	}
 	c.preflight = preflight.New(api, c.installedIfAny)
 	return c, nil
 }

@@ -152,7 +152,7 @@ func (c *Cluster) Install(ctx context.Context, o options.Options, s Settings) er
 		if err := c.api.Apply(ctx, all, s.ForceConflicts, true, s.Report); err != nil {
 			return err
 		}
-		if err := c.removeDisabled(ctx, has, o, s); err != nil {
+		if err := c.uninstaller.RemoveDisabled(ctx, has, o, s.DryRun, s.Report); err != nil {
 			return err
 		}
 		return c.ensureAuthority(ctx, o, true, s.Report)
@@ -163,7 +163,7 @@ func (c *Cluster) Install(ctx context.Context, o options.Options, s Settings) er
 	if err := keepAgentWrites(ctx, c.api, has, o, s.Report); err != nil {
 		return err
 	}
-	if err := c.removeDisabled(ctx, has, o, s); err != nil {
+	if err := c.uninstaller.RemoveDisabled(ctx, has, o, s.DryRun, s.Report); err != nil {
 		return err
 	}
 	if err := c.api.Apply(ctx, first, s.ForceConflicts, false, s.Report); err != nil {

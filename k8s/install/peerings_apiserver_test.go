@@ -33,7 +33,7 @@ func TestPeeringOriginAndUninstall(t *testing.T) {
 	must(err)
 	quiet := func(progress.Step) {}
 	unexpected := func(s progress.Step) { t.Errorf("%+v", s) }
-	c.markPeeringsUninstalled(ctx, unexpected) // There is no CRD yet.
+	c.uninstaller.MarkPeeringsUninstalled(ctx, unexpected) // There is no CRD yet.
 
 	crd := crds.Peering()
 	west := kube.OfKind(peerings.APIVersion, peerings.Kind)
@@ -60,7 +60,7 @@ func TestPeeringOriginAndUninstall(t *testing.T) {
 		t.Errorf("first %+v, recreated %+v, restored %+v", first, recreated, restored)
 	}
 
-	c.markPeeringsUninstalled(ctx, unexpected)
+	c.uninstaller.MarkPeeringsUninstalled(ctx, unexpected)
 	got, err := c.api.Resource(west).Get(ctx, "west", metav1.GetOptions{})
 	must(err)
 	conditions, _, _ := unstructured.NestedSlice(got.Object, "status", "conditions")

@@ -7,13 +7,13 @@ import (
 	"net/url"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
 	"causeway/k8s/install/internal/chart"
 	"causeway/k8s/install/internal/crds"
 	"causeway/k8s/install/internal/etcdstore"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/internal/uninstall"
 	"causeway/k8s/install/options"
 	"causeway/k8s/install/progress"
 )
@@ -104,20 +104,7 @@ func (c *Cluster) createUnrendered(ctx context.Context, p Preparation, report fu
 			return err
 		}
 	}
-	return deleteGatewayClass(ctx, c.api, report)
-}
-
-// deleteGatewayClass keeps a class that the user has created.
-func deleteGatewayClass(ctx context.Context, api *kube.Client, report func(progress.Step)) error {
-	class := chart.GatewayClass()
-	switch has, err := api.Resource(class).Get(ctx, class.GetName(), metav1.GetOptions{}); {
-	case apierrors.IsNotFound(err):
-	case err != nil:
-		return api.Explain(class, err)
-	case crds.InstalledByUs(has):
-		return api.Delete(ctx, class, report)
-	}
-	return nil
+	return uninstall.DeleteGatewayClass(ctx, c.api, report)
 }
 
 // generateAuthority only ever creates the Secret, so the first writer wins.
@@ -144,12 +131,4 @@ func (c *Cluster) PrepareGateway(ctx context.Context, report func(progress.Step)
 		return err
 	}
 	return c.api.Apply(ctx, []kube.Entry{chart.GatewayClass()}, false, false, report)
-}
-
-// StopGateway deletes the controller's Deployment and the GatewayClass.
-func (c *Cluster) StopGateway(ctx context.Context, namespace string, report func(progress.Step)) error {
-	if err := c.api.Delete(ctx, controllerDeployment(namespace), report); err != nil {
-		return err
-	}
-	return c.api.Delete(ctx, chart.GatewayClass(), report)
 }

@@ -108,7 +108,7 @@ func TestRoutePolicyResource(t *testing.T) {
 	}
 
 	crd := access[0]
-	kept := c.keepUsed(ctx, []kube.Entry{crd}, kube.OfKind(routepolicy.APIVersion, routepolicy.Kind), quiet)
+	kept := c.uninstaller.KeepUsed(ctx, []kube.Entry{crd}, kube.OfKind(routepolicy.APIVersion, routepolicy.Kind), quiet)
 	if len(kept) > 0 {
 		t.Error("uninstall deletes the CRD, and the policy with it")
 	}

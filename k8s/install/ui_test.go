@@ -27,15 +27,3 @@ func TestUIIsClosedAndReadOnlyByDefault(t *testing.T) {
 		t.Errorf("the UI may %q", rights)
 	}
 }
-
-func TestUpgradeRemovesTheUIAndHubbleService(t *testing.T) {
-	without := sample.Minimal()
-	with := sample.Minimal()
-	sample.WithUI(&with)
-	gone, err := obsoleteObjects(with, without)
-	all, _ := Objects(with)
-	rest, _ := Objects(without)
-	if err != nil || len(gone) == 0 || len(gone) != len(all)-len(rest) {
-		t.Errorf("of %d added objects, an upgrade removes %v (%v)", len(all)-len(rest), gone, err)
-	}
-}

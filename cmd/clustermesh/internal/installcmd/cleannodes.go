@@ -56,13 +56,7 @@ func cleanLeftovers(
 		}
 	}
 
-	var err error
-	if purge {
-		err = install.PurgeNodes(ctx, c, o, report)
-	} else {
-		err = c.CleanNodes(ctx, o, report)
-	}
-	if err != nil {
+	if err := c.CleanNodes(ctx, o, purge, report); err != nil {
 		return err
 	}
 

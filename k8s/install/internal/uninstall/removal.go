@@ -1,4 +1,4 @@
-package install
+package uninstall
 
 import (
 	"context"
@@ -24,28 +24,17 @@ import (
 	"causeway/k8s/install/progress"
 )
 
-// Uninstall deletes an installation in reverse order, waits for each object and
-// reports it. Unless purge is set, it keeps the etcd volumes, CA, options and
-// namespace, so that peers recognize a later installation, and the CRDs in use.
-func (c *Cluster) Uninstall(ctx context.Context, namespace string, purge bool, report func(progress.Step)) error {
-	o, err := c.Installed(ctx, namespace)
-	if err != nil {
-		return err
-	}
-	return c.Remove(ctx, o, purge, report)
-}
-
-// Remove is Uninstall with the installation's options, in which the caller may
-// have replaced an image that does not run.
-func (c *Cluster) Remove(ctx context.Context, o *options.Options, purge bool, report func(progress.Step)) error {
-	if err := csidriver.CheckChange(ctx, c.api, o.WorkloadIdentity.DriverName(), ""); err != nil {
+// Remove deletes an installation in reverse order, waits for each object and reports it.
+// Unless purge is set, it keeps what a later installation needs, and the CRDs in use.
+func (u Uninstaller) Remove(ctx context.Context, o *options.Options, purge bool, report func(progress.Step)) error {
+	if err := csidriver.CheckChange(ctx, u.api, o.WorkloadIdentity.DriverName(), ""); err != nil {
 		return err
 	}
 	all, err := chart.Entries(*o)
 	if err != nil {
 		return err
 	}
-	others, err := c.agentNamespaces(ctx)
+	others, err := u.agentNamespaces(ctx)
 	if err != nil {
 		return err
 	}
@@ -55,9 +44,9 @@ func (c *Cluster) Remove(ctx context.Context, o *options.Options, purge bool, re
 			"uninstall there, or delete the namespace %s yourself", others[0], o.Namespace)
 	}
 	r := &removal{
-		c: c, o: o, purge: purge, report: report, namespace: all[0], options: all[1], objects: all[2:],
-		sweep: sweep.New(c.api, report),
-		nodes: &nodeCleaner{api: c.api, rollouts: c.rollouts, o: *o, report: report},
+		u: u, o: o, purge: purge, report: report, namespace: all[0], options: all[1], objects: all[2:],
+		sweep: sweep.New(u.api, report),
+		nodes: &nodeCleaner{api: u.api, rollouts: u.rollouts, o: *o, report: report},
 	}
 	slices.Reverse(r.objects)
 	defer r.nodes.releasePods(ctx)()
@@ -73,10 +62,10 @@ func (c *Cluster) Remove(ctx context.Context, o *options.Options, purge bool, re
 	return nil
 }
 
-// A removal is one run of [Cluster.Remove]. The cluster works after each step, and
+// A removal is one run of [Uninstaller.Remove]. The cluster works after each step, and
 // the next run can repeat them all, because the options are deleted last.
 type removal struct {
-	c      *Cluster
+	u      Uninstaller
 	o      *options.Options
 	purge  bool
 	report func(progress.Step)
@@ -94,22 +83,22 @@ type removal struct {
 func (r *removal) prepare(ctx context.Context) error {
 	if !r.purge {
 		for _, k := range kinds.All.Where(kinds.Kind.Owned) {
-			r.objects = r.c.keepUsed(ctx, r.objects, kube.OfKind(k.APIVersion(), k.Name), r.report)
+			r.objects = r.u.KeepUsed(ctx, r.objects, kube.OfKind(k.APIVersion(), k.Name), r.report)
 		}
 	}
-	namespace, err := kube.Find[corev1.Namespace](ctx, r.c.api, "", r.o.Namespace)
+	namespace, err := kube.Find[corev1.Namespace](ctx, r.u.api, "", r.o.Namespace)
 	if namespace == nil || namespace.DeletionTimestamp != nil { // It admits no pod.
 		return err
 	}
-	if r.restore, err = r.c.needsNodeRestore(ctx, &r.nodes.o); err != nil {
+	if r.restore, err = r.u.needsNodeRestore(ctx, &r.nodes.o); err != nil {
 		return err
 	}
 	if r.o.HasRoutes() {
-		if err := r.c.uninstallController(ctx, r.nodes.o, r.report); err != nil {
+		if err := r.u.uninstallController(ctx, r.nodes.o, r.report); err != nil {
 			return err
 		}
 	}
-	agents, err := kube.Find[appsv1.DaemonSet](ctx, r.c.api, r.o.Namespace, AgentName)
+	agents, err := kube.Find[appsv1.DaemonSet](ctx, r.u.api, r.o.Namespace, naming.Agent)
 	if agents == nil || !r.restore {
 		return err
 	}
@@ -128,7 +117,7 @@ func (r *removal) stopWriters(ctx context.Context) error {
 	for _, kind := range []string{"DaemonSet", "Deployment", "RoleBinding", "ClusterRoleBinding"} {
 		if err := r.delete(ctx, func(e kube.Entry) bool {
 			return e.GetKind() == kind &&
-				(strings.HasPrefix(e.GetName(), AgentName) || strings.HasPrefix(e.GetName(), ControllerName))
+				(strings.HasPrefix(e.GetName(), naming.Agent) || strings.HasPrefix(e.GetName(), naming.Controller))
 		}); err != nil {
 			return err
 		}
@@ -157,7 +146,7 @@ func (r *removal) cleanNodes(ctx context.Context) error {
 		return err
 	}
 
-	r.c.markPeeringsUninstalled(ctx, r.report)
+	r.u.MarkPeeringsUninstalled(ctx, r.report)
 	if r.restore {
 		if err := r.nodes.finish(ctx); err != nil {
 			return err
@@ -171,7 +160,7 @@ func (r *removal) delete(ctx context.Context, match func(kube.Entry) bool) error
 		if !match(e) {
 			continue
 		}
-		if err := deleteOwn(ctx, r.c.api, e, r.report); err != nil {
+		if err := deleteOwn(ctx, r.u.api, e, r.report); err != nil {
 			return err
 		}
 	}
@@ -181,10 +170,10 @@ func (r *removal) delete(ctx context.Context, match func(kube.Entry) bool) error
 
 // removeRetained deletes or lists what only a purge deletes.
 func (r *removal) removeRetained(ctx context.Context) (err error) {
-	if r.objects, err = r.c.retainedObjects(ctx, r.o); err != nil {
+	if r.objects, err = r.u.retainedObjects(ctx, r.o); err != nil {
 		return err
 	}
-	if err := r.c.crds.RemoveDefinitions(ctx, r.purge, r.report); err != nil {
+	if err := r.u.crds.RemoveDefinitions(ctx, r.purge, r.report); err != nil {
 		return err
 	}
 	if !r.purge {
@@ -204,7 +193,7 @@ func (r *removal) removeRetained(ctx context.Context) (err error) {
 
 // removeNamespace deletes the namespace or, if it is the user's, the options.
 func (r *removal) removeNamespace(ctx context.Context) error {
-	namespace, err := kube.Find[corev1.Namespace](ctx, r.c.api, "", r.o.Namespace)
+	namespace, err := kube.Find[corev1.Namespace](ctx, r.u.api, "", r.o.Namespace)
 	if namespace == nil {
 		return err
 	}
@@ -230,20 +219,20 @@ func (r *removal) removeNamespace(ctx context.Context) error {
 			Object: "annotation " + naming.AnnotationPurged + " of Namespace " + metav1.NamespaceSystem, Did: progress.Left,
 			Text: "it tells a later install that the running pods have Causeway's network",
 		})
-		err = r.c.markPurged(ctx)
+		err = r.u.markPurged(ctx)
 	default:
 		err = r.sweep.ReleaseNamespace(ctx, metav1.NamespaceSystem)
 	}
 	if err != nil {
 		return err
 	}
-	return r.c.api.Delete(ctx, last, r.report)
+	return r.u.api.Delete(ctx, last, r.report)
 }
 
 // retainedObjects returns the objects that outlive an installation, other than
 // the options and the namespace.
-func (c *Cluster) retainedObjects(ctx context.Context, o *options.Options) (out []kube.Entry, err error) {
-	store, err := etcdstore.Keeper(c.api, o.Namespace).Survey(ctx)
+func (u Uninstaller) retainedObjects(ctx context.Context, o *options.Options) (out []kube.Entry, err error) {
+	store, err := etcdstore.Keeper(u.api, o.Namespace).Survey(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -261,7 +250,7 @@ func (c *Cluster) retainedObjects(ctx context.Context, o *options.Options) (out 
 	if store.Record != nil {
 		objects = append(objects, &corev1.ConfigMap{ObjectMeta: naming.ObjectMeta(o.Namespace, etcdkeeper.StateName, naming.StoreComponent)})
 	}
-	objects = append(objects, &corev1.Secret{ObjectMeta: naming.ObjectMeta(o.Namespace, AuthorityName, "")})
+	objects = append(objects, &corev1.Secret{ObjectMeta: naming.ObjectMeta(o.Namespace, naming.Authority, "")})
 	for _, object := range objects {
 		kube.SetKind(object)
 	}
@@ -279,7 +268,7 @@ func deleteOwn(ctx context.Context, api *kube.Client, e kube.Entry, report func(
 }
 
 // markPurged sets naming.AnnotationPurged for a later installation.
-func (c *Cluster) markPurged(ctx context.Context) error {
+func (u Uninstaller) markPurged(ctx context.Context) error {
 	system := &corev1.Namespace{
 		Name:        metav1.NamespaceSystem,
 		Annotations: map[string]string{naming.AnnotationPurged: time.Now().UTC().Format(time.RFC3339)}}
@@ -288,8 +277,8 @@ func (c *Cluster) markPurged(ctx context.Context) error {
 		return err
 	}
 	kube.RemoveEmptyFields(e.Object)
-	if _, err := c.api.Resource(e).Apply(ctx, e.GetName(), e.Unstructured, kube.ApplyOptions(true, false)); err != nil {
-		return c.api.Explain(e, err)
+	if _, err := u.api.Resource(e).Apply(ctx, e.GetName(), e.Unstructured, kube.ApplyOptions(true, false)); err != nil {
+		return u.api.Explain(e, err)
 	}
 	return nil
 }

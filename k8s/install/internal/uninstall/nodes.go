@@ -1,4 +1,4 @@
-package install
+package uninstall
 
 import (
 	"context"
@@ -25,7 +25,6 @@ import (
 	"causeway/k8s/install/internal/naming"
 	"causeway/k8s/install/internal/podstatus"
 	"causeway/k8s/install/internal/rollout"
-	"causeway/k8s/install/internal/sweep"
 	"causeway/k8s/install/options"
 	"causeway/k8s/install/progress"
 )
@@ -34,110 +33,10 @@ import (
 // for an image pull, and for Kubernetes to notice that a node is down.
 const cleanTimeout = 90 * time.Second
 
-// CleanNodes cleans the nodes of an installation whose objects are gone, as after
-// helm uninstall, and removes its mirrors and statuses from the API.
-// o needs only the namespace and the image; without a mode, that
-// and the CNI directories are detected. It changes nothing while agents are installed, in any
-// namespace. It reports the nodes that it cannot clean, and does not fail for them.
-func (c *Cluster) CleanNodes(ctx context.Context, o options.Options, report func(progress.Step)) error {
-	return cleanNodes(ctx, c, o, false, report)
-}
+// undoSteps is the number of the undo DaemonSet's init containers.
+const undoSteps = 2
 
-// PurgeNodes is [Cluster.CleanNodes], and also deletes the nodes' keys and credentials.
-func PurgeNodes(ctx context.Context, c *Cluster, o options.Options, report func(progress.Step)) error {
-	return cleanNodes(ctx, c, o, true, report)
-}
-
-func cleanNodes(ctx context.Context, c *Cluster, o options.Options, purge bool, report func(progress.Step)) error {
-	return c.unlessInstalled(ctx, report, func() error {
-		if o.Mode == "" {
-			o.Mode = options.ModeCNI // --if-other recognizes a chained node.
-			if err := c.detector.CNIDirs(ctx, &o); err != nil {
-				return err
-			}
-		}
-		cleaner := &nodeCleaner{api: c.api, rollouts: c.rollouts, o: o, report: report}
-		defer cleaner.releasePods(ctx)()
-		// A failure must not spare the nodes, where no pod starts until they are clean.
-		// The second pass reports it, and finds the last writes of terminating pods.
-		sweep := sweep.New(c.api, report)
-		early, cancel := context.WithTimeout(ctx, cleanTimeout)
-		defer cancel()
-		_ = sweep.RemoveMirrors(early)
-		errTaints := cleaner.removeTaints(ctx) // First, since cleaning may fail or use up the time.
-		err := cleaner.start(ctx, chart.UndoPlan{Purge: purge})
-		if err == nil {
-			err = cleaner.finish(ctx)
-		} else {
-			err = errors.Join(err, cleaner.stop(ctx))
-		}
-		return errors.Join(err, errTaints, sweep.RemoveMirrors(ctx), sweep.ResetStatuses(ctx))
-	})
-}
-
-// CleanRelease is CleanNodes for the chart's post-delete hook, which runs image. It
-// also removes what the controller has left in Kubernetes. Routes stay in etcd's data
-// until the next installation's controller replaces them.
-func (c *Cluster) CleanRelease(ctx context.Context, namespace, image string, report func(progress.Step)) error {
-	return c.unlessInstalled(ctx, report, func() error {
-		c.markPeeringsUninstalled(ctx, report)
-		o, err := c.Installed(ctx, namespace)
-		if errors.Is(err, ErrNotInstalled) { // The setup Job has rejected the release, so no agent has run.
-			return (&nodeCleaner{api: c.api, report: report}).removeTaints(ctx)
-		}
-		if err != nil {
-			return err
-		}
-		// The nodes come first, since no pod starts until they are clean.
-		o.Image = image
-		err = c.CleanNodes(ctx, *o, report)
-		if !o.HasRoutes() {
-			return err
-		}
-		return errors.Join(err, releaseServices(ctx, c.api, anyService, report), deleteGatewayClass(ctx, c.api, report))
-	})
-}
-
-// unlessInstalled protects a running installation from the cleanup of a release
-// that was rejected because of it.
-func (c *Cluster) unlessInstalled(ctx context.Context, report func(progress.Step), clean func() error) error {
-	namespaces, err := c.agentNamespaces(ctx)
-	if err != nil {
-		return err
-	}
-	if len(namespaces) > 0 {
-		report(progress.Step{Object: "nodes", Did: progress.Left, Text: "agents are installed in the namespace " + namespaces[0]})
-		return nil
-	}
-	return clean()
-}
-
-// agentNamespaces returns the namespaces in which agents are installed.
-func (c *Cluster) agentNamespaces(ctx context.Context) (namespaces []string, err error) {
-	all, err := kube.List[appsv1.DaemonSet](ctx, c.api, metav1.NamespaceAll, metav1.ListOptions{
-		LabelSelector: naming.SelectorText(naming.AgentComponent), FieldSelector: "metadata.name=" + AgentName,
-	})
-	if err != nil {
-		return nil, fmt.Errorf("the API server %s: list DaemonSets: %w", c.api.Host, err)
-	}
-	for _, d := range all {
-		// A tenant's imitation must not block an uninstall.
-		if d.DeletionTimestamp == nil && d.Spec.Template.Spec.HostPID && d.Status.CurrentNumberScheduled > 0 {
-			namespaces = append(namespaces, d.Namespace)
-		}
-	}
-	return namespaces, nil
-}
-
-// HasLeftovers reports whether a namespace has the CA of an installation, but not
-// its agents. It is for a namespace whose stored options are gone too.
-func (c *Cluster) HasLeftovers(ctx context.Context, namespace string) bool {
-	_, agents := kube.Get[appsv1.DaemonSet](ctx, c.api, namespace, AgentName)
-	_, ca := kube.Get[corev1.Secret](ctx, c.api, namespace, AuthorityName)
-	return apierrors.IsNotFound(agents) && ca == nil
-}
-
-// nodeCleaner runs the DaemonSet of [undoDaemonSet].
+// nodeCleaner runs the DaemonSet of [chart.UndoDaemonSet].
 type nodeCleaner struct {
 	api      *kube.Client
 	rollouts rollout.Waiter
@@ -162,7 +61,7 @@ func (nc *nodeCleaner) start(ctx context.Context, plan chart.UndoPlan) error {
 	pod := &set.Spec.Template.Spec
 	for i := range pod.InitContainers {
 		c := &pod.InitContainers[i]
-		c.Env = append(c.Env, corev1.EnvVar{Name: EnvRuntime, Value: commonRuntime(nodes)})
+		c.Env = append(c.Env, corev1.EnvVar{Name: naming.EnvRuntime, Value: commonRuntime(nodes)})
 	}
 	// Without the installation's quota, GKE rejects the priority class.
 	if _, err := kube.Get[corev1.ResourceQuota](ctx, nc.api, nc.o.Namespace, naming.Quota); err != nil {
@@ -427,4 +326,27 @@ func (nc *nodeCleaner) removeTaints(ctx context.Context) error {
 		})
 	}
 	return nil
+}
+
+// needsNodeRestore reports whether agents have written CNI configurations to
+// nodes. It also sets o's image to one that is known to run, because the
+// configured one may not exist.
+func (u Uninstaller) needsNodeRestore(ctx context.Context, o *options.Options) (bool, error) {
+	pods, err := kube.List[corev1.Pod](ctx, u.api, o.Namespace, metav1.ListOptions{
+		LabelSelector: naming.SelectorText(naming.AgentComponent),
+	})
+	if err != nil {
+		return false, fmt.Errorf("the agents' pods at %s: %w", u.api.Host, err)
+	}
+	for _, p := range pods {
+		for _, s := range p.Status.InitContainerStatuses {
+			if s.State.Terminated == nil || s.State.Terminated.ExitCode != 0 {
+				continue
+			}
+			o.Image = p.Spec.InitContainers[0].Image
+			return true, nil
+		}
+	}
+	// Without pods, an earlier uninstall may have missed a node.
+	return o.Mode == options.ModeChained || len(pods) == 0, nil
 }
