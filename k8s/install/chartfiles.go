@@ -12,6 +12,7 @@ import (
 	"causeway/k8s/install/internal/crds"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/preflight"
+	"causeway/k8s/install/internal/skew06"
 	"causeway/k8s/install/internal/sweep"
 	"causeway/k8s/install/internal/valuesfile"
 	"causeway/k8s/install/options"
@@ -88,7 +89,7 @@ func addTables(files map[string][]byte) error {
 		"envoy-rules":         rbac.Envoy(),
 		"controller-rules":    rbac.Controller(false),
 		"gateway-rules":       rbac.Gateway(),
-		"closure-rules":       closureRules(),
+		"closure-rules":       skew06.Rules(),
 		"sweep-rules":         sweep.Rules(),
 		"crd-names":           crdNames,
 		"gateway-crd-names":   rbac.GatewayCRDNames(),

@@ -20,6 +20,7 @@ import (
 	"causeway/internal/dev/testenv"
 	"causeway/k8s"
 	"causeway/k8s/install/internal/sample"
+	"causeway/k8s/install/internal/skew06"
 	"causeway/k8s/install/options"
 	"causeway/k8s/install/progress"
 	"causeway/k8s/watch"
@@ -122,7 +123,7 @@ func testPluginPolicies(t *testing.T, cp *controlPlane, c *testClient, o options
 	})
 	must(policies.Await(ctx, "default", true))
 
-	closures, err := c.pluginPolicyClosures(ctx, o)
+	closures, err := skew06.NewFinder(c.api).PluginPolicyClosures(ctx, o)
 	must(err)
 	if !slices.EqualFunc(closures, want, strings.HasPrefix) {
 		t.Errorf("the closures are %q, want %q", closures, want)

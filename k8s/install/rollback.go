@@ -16,6 +16,7 @@ import (
 	"causeway/k8s/install/internal/crds"
 	"causeway/k8s/install/internal/etcdstore"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/internal/skew06"
 	"causeway/k8s/install/options"
 	"causeway/k8s/install/progress"
 	"causeway/k8s/newnodes"
@@ -59,7 +60,7 @@ func (c *Cluster) CheckRollback(ctx context.Context, namespace string) (*options
 		checker.Cilium = cilium != nil
 	}
 
-	err = errors.Join(checker.Run(), c.addControlLosses(ctx, *o, &lost))
+	err = errors.Join(checker.Run(), skew06.NewFinder(c.api).AddControlLosses(ctx, *o, &lost))
 	return o, lost, err
 }
 

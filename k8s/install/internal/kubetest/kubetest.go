@@ -114,3 +114,20 @@ func Client(t *testing.T, objects map[string]string) *kube.Client {
 	}
 	return api
 }
+
+// restrictedCluster has a Service, a mesh route for it, and a RoutePolicy.
+// RestrictedService returns the Service shop/pay and its HTTPRoute, and a RoutePolicy with these
+// fields for the one whose kind is target.
+func RestrictedService(target, fields string) map[string]string {
+	return map[string]string{
+		"routepolicies": `{apiVersion: causeway.io/v1, kind: RoutePolicyList, items: [{metadata: {namespace: shop,
+			name: login}, spec: {targetRefs: [{kind: ` + target + `, name: pay}], ` + fields + "}}]}",
+		"httproutes": `{apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRouteList, items: [{metadata: {namespace: shop,
+			name: pay}, spec: {parentRefs: [{group: "", kind: Service, name: pay}], rules: [{backendRefs: [{name: pay, port: 80}]}]}}]}`,
+		"services": `{apiVersion: v1, kind: ServiceList, items: [{spec: {ports: [{name: http, port: 80}]},
+			metadata: {namespace: shop, name: pay}}]}`,
+	}
+}
+
+// BasicAuth is an access control for [RestrictedService].
+const BasicAuth = "basicAuth: {secretRef: {name: users}}"

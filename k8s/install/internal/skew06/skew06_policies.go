@@ -1,4 +1,4 @@
-package install
+package skew06
 
 import (
 	"context"
@@ -36,8 +36,8 @@ var closureTexts = map[policy.Closed]string{
 }
 
 // policyClosures describes the rules that close traffic which 0.6.0 left open.
-func (c *Cluster) policyClosures(ctx context.Context) (lines []string, err error) {
-	policies, err := c.listPolicies(ctx)
+func (fd Finder) policyClosures(ctx context.Context) (lines []string, err error) {
+	policies, err := fd.listPolicies(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -49,12 +49,12 @@ func (c *Cluster) policyClosures(ctx context.Context) (lines []string, err error
 }
 
 // gatewayPolicyClosures names the policies that will restrict gateways.
-func (c *Cluster) gatewayPolicyClosures(ctx context.Context, o options.Options) (lines []string, err error) {
+func (fd Finder) gatewayPolicyClosures(ctx context.Context, o options.Options) (lines []string, err error) {
 	if !o.Gateway.Enabled || !detect.PolicyModeOf(&o, nil).Enforces() {
 		return nil, nil
 	}
 
-	policies, err := c.listPolicies(ctx)
+	policies, err := fd.listPolicies(ctx)
 	for _, p := range policies {
 		restricts := p.RestrictsGateways()
 		if restricts[policy.Ingress] {
@@ -71,8 +71,8 @@ func (c *Cluster) gatewayPolicyClosures(ctx context.Context, o options.Options) 
 
 // deniedProbes describes the rules that would fail the kubelet's probes or HTTP hooks after
 // an upgrade from 0.6.0, which always admits a pod's own node.
-func (c *Cluster) deniedProbes(ctx context.Context, o options.Options) (lines []string, err error) {
-	policies, err := c.listPolicies(ctx)
+func (fd Finder) deniedProbes(ctx context.Context, o options.Options) (lines []string, err error) {
+	policies, err := fd.listPolicies(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -81,24 +81,24 @@ func (c *Cluster) deniedProbes(ctx context.Context, o options.Options) (lines []
 		return nil, nil
 	}
 	if o.Mode == options.ModeChained {
-		cilium, err := c.detector.FindCilium(ctx)
+		cilium, err := fd.detector.FindCilium(ctx)
 		if err != nil || cilium != nil {
 			return nil, err // Cilium enforces these rules, as before.
 		}
 	}
 
-	namespaces, pods, err := c.listPodsAndNamespaces(ctx)
+	namespaces, pods, err := fd.listPodsAndNamespaces(ctx)
 	if err != nil {
 		return nil, err
 	}
-	if policies, err = c.withAPIServers(ctx, policies); err != nil {
+	if policies, err = fd.withAPIServers(ctx, policies); err != nil {
 		return nil, err
 	}
 	return probeDenials(o.ClusterName, policy.Enforced(policies), namespaces, pods), nil
 }
 
 // listPolicies returns the cluster's policies as agents parse them, invalid ones included.
-func (c *Cluster) listPolicies(ctx context.Context) (all []*policy.Policy, err error) {
+func (fd Finder) listPolicies(ctx context.Context) (all []*policy.Policy, err error) {
 	add := func(o rollback.Object) {
 		text, _ := json.Marshal(o) // It was decoded from JSON.
 		if d, err := policymanifest.Read("", text); err == nil && d.IsPolicy() {
@@ -107,7 +107,7 @@ func (c *Cluster) listPolicies(ctx context.Context) (all []*policy.Policy, err e
 		}
 	}
 	for _, k := range kinds.For(kinds.Policy) {
-		if err := kube.Scan(ctx, c.api, k, add); err != nil {
+		if err := kube.Scan(ctx, fd.api, k, add); err != nil {
 			return nil, err
 		}
 	}
@@ -115,11 +115,11 @@ func (c *Cluster) listPolicies(ctx context.Context) (all []*policy.Policy, err e
 }
 
 // withAPIServers resolves the policies, with no other objects than the API servers' addresses.
-func (c *Cluster) withAPIServers(ctx context.Context, policies []*policy.Policy) (all []*policy.Policy, err error) {
+func (fd Finder) withAPIServers(ctx context.Context, policies []*policy.Policy) (all []*policy.Policy, err error) {
 	ofAPIServers := metav1.ListOptions{LabelSelector: discoveryv1.LabelServiceName + "=kubernetes"}
-	found, err := kube.List[discoveryv1.EndpointSlice](ctx, c.api, metav1.NamespaceDefault, ofAPIServers)
+	found, err := kube.List[discoveryv1.EndpointSlice](ctx, fd.api, metav1.NamespaceDefault, ofAPIServers)
 	if err != nil {
-		return nil, fmt.Errorf("the API server %s: list the endpoints of the Service default/kubernetes: %w", c.api.Host, err)
+		return nil, fmt.Errorf("the API server %s: list the endpoints of the Service default/kubernetes: %w", fd.api.Host, err)
 	}
 
 	var servers policy.Document

@@ -1,4 +1,4 @@
-package install
+package skew06
 
 import (
 	"strings"
@@ -8,9 +8,9 @@ import (
 	"causeway/k8s/settings"
 )
 
-// clusterWithDenial has a CiliumNetworkPolicy for the pod shop/cart, and some probes.
-func clusterWithDenial(t *testing.T, rules string) *Cluster {
-	return clusterOf(t, map[string]string{
+// finderWithDenial has a CiliumNetworkPolicy for the pod shop/cart, and some probes.
+func finderWithDenial(t *testing.T, rules string) Finder {
+	return finderOf(t, map[string]string{
 		"ciliumnetworkpolicies": `[{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {name: deny, namespace: shop},
 			spec: {endpointSelector: {matchLabels: {app: cart}}, ` + rules + `}}]`,
 		"namespaces": "[{metadata: {name: shop}}]",
@@ -48,7 +48,7 @@ func TestPolicyClosures(t *testing.T) {
 		"ingressDeny: [{fromEntities: [host]}]":                                          "own node",
 		"ingressDeny: [{fromEntities: [hots]}]":                                          "",
 	} {
-		lines, err := clusterWithDenial(t, rules).policyClosures(t.Context())
+		lines, err := finderWithDenial(t, rules).policyClosures(t.Context())
 		wantOneLine(t, rules, lines, err, want)
 	}
 }
@@ -60,7 +60,7 @@ func TestHostFirewallClosure(t *testing.T) {
 		"specs: [{nodeSelector: {}, " + rules + "}, {nodeSelector: {}, " + rules + "}]": "Policy lock is a host firewall",
 		"spec: {endpointSelector: {}, " + rules + "}":                                   "",
 	} {
-		cluster := clusterOf(t, map[string]string{
+		cluster := finderOf(t, map[string]string{
 			"ciliumclusterwidenetworkpolicies": `[{apiVersion: cilium.io/v2, kind: CiliumClusterwideNetworkPolicy,
 				metadata: {name: lock}, ` + body + `}]`,
 		})
@@ -82,7 +82,7 @@ func TestDeniedProbes(t *testing.T) {
 		"toPorts: [{ports: [{port: '8083'}]}]":  "port 8083",
 		"toPorts: [{ports: [{protocol: UDP}]}]": "",
 	} {
-		cluster := clusterWithDenial(t, "ingressDeny: [{"+rule+"}]")
+		cluster := finderWithDenial(t, "ingressDeny: [{"+rule+"}]")
 		lines, err := cluster.deniedProbes(t.Context(), options.Options{})
 		wantOneLine(t, rule, lines, err, want)
 

@@ -1,4 +1,4 @@
-package install
+package skew06
 
 import (
 	"net/netip"

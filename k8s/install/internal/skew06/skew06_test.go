@@ -1,4 +1,4 @@
-package install
+package skew06
 
 import (
 	"slices"
@@ -9,6 +9,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"causeway/identity"
+	"causeway/k8s/install/internal/kubetest"
 	"causeway/k8s/install/options"
 	"causeway/observe/api"
 )
@@ -33,4 +34,8 @@ func TestUpgradeNamesThePeersThatItAffects(t *testing.T) {
 			t.Errorf("with %s: got %q, want %q", text, got, want)
 		}
 	}
+}
+
+func finderOf(t *testing.T, objects map[string]string) Finder {
+	return NewFinder(kubetest.Client(t, objects))
 }

@@ -1,4 +1,4 @@
-package install
+package skew06
 
 import (
 	"testing"
@@ -19,7 +19,7 @@ func TestPortClosures(t *testing.T) {
 		db + "egressDeny: [{toEndpoints: [{matchLabels: {app: cart}}]}]":                    "the pod shop/cart",
 		cart + "egressDeny: [{toEndpoints: [{matchLabels: {app: db}}]}]":                    "",
 	} {
-		cluster := clusterOf(t, map[string]string{
+		cluster := finderOf(t, map[string]string{
 			"ciliumnetworkpolicies": `[{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy,
 				metadata: {name: deny, namespace: shop}, spec: {` + spec + `}}]`,
 			"namespaces": "[{metadata: {name: shop}}]", "endpointslices": "[]",

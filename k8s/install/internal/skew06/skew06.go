@@ -1,4 +1,6 @@
-package install
+// Package skew06 finds what works with 0.6.0's defaults and is closed by this version's, and
+// what a rollback to 0.6.0 would open. An upgrade prints the findings before it changes anything.
+package skew06
 
 import (
 	"context"
@@ -8,11 +10,9 @@ import (
 	"slices"
 	"strings"
 
-	appsv1 "k8s.io/api/apps/v1"
-
 	"causeway/internal/helmvalues"
 	"causeway/internal/kinds"
-	"causeway/internal/version"
+	"causeway/k8s/install/internal/detect"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/options"
 	"causeway/k8s/internal/peerings"
@@ -20,7 +20,14 @@ import (
 	"causeway/observe/api"
 )
 
-// This file finds what works with 0.6.0's defaults, and is closed by this version's.
+// A Finder reads the objects of one cluster.
+type Finder struct {
+	api      *kube.Client
+	detector detect.Detector
+}
+
+// NewFinder returns a Finder for a cluster.
+func NewFinder(client *kube.Client) Finder { return Finder{api: client, detector: detect.New(client)} }
 
 // A MeshState is what an agent has reported before an upgrade. It is zero if none has responded.
 type MeshState struct {
@@ -33,23 +40,9 @@ type MeshState struct {
 	Services  []api.Service
 }
 
-// RunsPrevious reports whether any of the cluster's agents runs the previous version.
-func (c *Cluster) RunsPrevious(ctx context.Context, namespace string, status *api.Status) bool {
-	if status != nil {
-		isOwn := func(nodes api.Behind) bool {
-			return nodes.Cluster == status.Cluster && version.IsPrevious(nodes.Version)
-		}
-		return version.IsPrevious(status.Version) || slices.ContainsFunc(status.Behind, isOwn)
-	}
-
-	// Without an agent, only the CLI's record can prove an upgrade.
-	agents, err := kube.Get[appsv1.DaemonSet](ctx, c.api, namespace, AgentName)
-	return err == nil && agents.Annotations[annotationInstaller] != version.Number
-}
-
 // CheckProbes rejects an upgrade from the previous version that would restart pods.
-func (c *Cluster) CheckProbes(ctx context.Context, o options.Options) error {
-	lines, err := c.deniedProbes(ctx, o)
+func (fd Finder) CheckProbes(ctx context.Context, o options.Options) error {
+	lines, err := fd.deniedProbes(ctx, o)
 	if err != nil || len(lines) == 0 {
 		return err
 	}
@@ -59,18 +52,18 @@ func (c *Cluster) CheckProbes(ctx context.Context, o options.Options) error {
 
 // Closures describes what an upgrade from the previous version will close, each with the step
 // that keeps it open. The lines are valid even with an error, which names what was not examined.
-func (c *Cluster) Closures(ctx context.Context, o options.Options, mesh MeshState) ([]string, error) {
-	policies, policiesErr := c.policyClosures(ctx)
-	gateways, gatewaysErr := c.gatewayPolicyClosures(ctx, o)
-	ports, portsErr := c.portClosures(ctx, o)
-	svids, svidsErr := c.workloadAPIClosures(ctx, o)
-	plugins, pluginsErr := c.pluginPolicyClosures(ctx, o)
-	chained, chainedErr := c.chainedClosures(ctx, o, mesh.Peers)
-	imports, importsErr := c.importClosures(ctx)
-	controls, controlsErr := c.controlClosures(ctx, o)
-	audiences, audiencesErr := c.audienceClosures(ctx)
-	annotated, annotatedErr := c.annotationClosures(ctx)
-	ingresses, ingressesErr := c.ingressClosures(ctx, o)
+func (fd Finder) Closures(ctx context.Context, o options.Options, mesh MeshState) ([]string, error) {
+	policies, policiesErr := fd.policyClosures(ctx)
+	gateways, gatewaysErr := fd.gatewayPolicyClosures(ctx, o)
+	ports, portsErr := fd.portClosures(ctx, o)
+	svids, svidsErr := fd.workloadAPIClosures(ctx, o)
+	plugins, pluginsErr := fd.PluginPolicyClosures(ctx, o)
+	chained, chainedErr := fd.chainedClosures(ctx, o, mesh.Peers)
+	imports, importsErr := fd.importClosures(ctx)
+	controls, controlsErr := fd.controlClosures(ctx, o)
+	audiences, audiencesErr := fd.audienceClosures(ctx)
+	annotated, annotatedErr := fd.annotationClosures(ctx)
+	ingresses, ingressesErr := fd.ingressClosures(ctx, o)
 
 	all := slices.Concat(policies, gateways, ports, plugins, chained, imports, controls, audiences, annotated, ingresses, svids,
 		clientIPClosures(o, mesh.Peers), nodeServerClosures(mesh.Peers), tokenClosures(mesh.Tokens), clusterIPClosures(mesh))
@@ -78,8 +71,8 @@ func (c *Cluster) Closures(ctx context.Context, o options.Options, mesh MeshStat
 		annotatedErr, ingressesErr, svidsErr)
 }
 
-func (c *Cluster) importClosures(ctx context.Context) (lines []string, err error) {
-	err = kube.Scan(ctx, c.api, kinds.Named(peerings.Kind), func(object rollback.Object) {
+func (fd Finder) importClosures(ctx context.Context) (lines []string, err error) {
+	err = kube.Scan(ctx, fd.api, kinds.Named(peerings.Kind), func(object rollback.Object) {
 		var p struct {
 			Metadata struct{ Name string }
 			Spec     peerings.Spec

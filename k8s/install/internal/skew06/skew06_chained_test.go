@@ -1,4 +1,4 @@
-package install
+package skew06
 
 import (
 	"encoding/json"
@@ -18,7 +18,7 @@ func TestUpgradeNamesPoliciesThatLeaveThePlugin(t *testing.T) {
 		{"Admin", "Accept", "", "", ""},
 		{"Admin", "Deny", cilium, "", ""},
 	} {
-		cluster := clusterOf(t, map[string]string{
+		cluster := finderOf(t, map[string]string{
 			"daemonsets": c.daemons,
 			"clusternetworkpolicies": `[{apiVersion: policy.networking.k8s.io/v1alpha2, kind: ClusterNetworkPolicy,
 				metadata: {name: lock}, spec: {tier: ` + c.tier + `, priority: 1, subject: {namespaces: {}},
@@ -45,7 +45,7 @@ func TestUpgradeNamesScopedPeersWithRealIPs(t *testing.T) {
 	edge.Name = "edge"
 	edge.Path = identity.PathTransit
 
-	lines, err := clusterOf(t, nil).chainedClosures(t.Context(), options.Options{Mode: options.ModeChained}, []api.Peer{unscoped, west, edge})
+	lines, err := finderOf(t, nil).chainedClosures(t.Context(), options.Options{Mode: options.ModeChained}, []api.Peer{unscoped, west, edge})
 	wantOneLine(t, "three peers", lines, err, "does, west will no longer")
 }
 
@@ -56,7 +56,7 @@ func TestUpgradeNamesTheTunnelThatDenyRulesNeed(t *testing.T) {
 		"egressDeny: [{toCIDR: [192.0.2.0/24]}]":                  "",
 		"ingress: [{fromEntities: [world]}]":                      "",
 	} {
-		lines, err := clusterWithDenial(t, rules).chainedClosures(t.Context(), options.Options{Mode: options.ModeChained, VXLANPort: 4790}, nil)
+		lines, err := finderWithDenial(t, rules).chainedClosures(t.Context(), options.Options{Mode: options.ModeChained, VXLANPort: 4790}, nil)
 		wantOneLine(t, rules, lines, err, want)
 	}
 }

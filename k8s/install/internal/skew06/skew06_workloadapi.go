@@ -1,4 +1,4 @@
-package install
+package skew06
 
 import (
 	"context"
@@ -18,7 +18,7 @@ import (
 // Version 0.6.0 serves the Workload API's TCP endpoint to every pod, whatever its spec says.
 
 // workloadAPIClosures names the pods that have the endpoint's address only in a ConfigMap.
-func (c *Cluster) workloadAPIClosures(ctx context.Context, o options.Options) ([]string, error) {
+func (fd Finder) workloadAPIClosures(ctx context.Context, o options.Options) ([]string, error) {
 	if !o.WorkloadIdentity.Enabled || o.Mode == options.ModeChained {
 		return nil, nil
 	}
@@ -27,15 +27,15 @@ func (c *Cluster) workloadAPIClosures(ctx context.Context, o options.Options) ([
 	general := []string{fmt.Sprintf("port %d will serve SVIDs only to pods whose spec names it; "+
 		"if a pod has that address only in a file, a Secret or its image, set %s in its env", port, watch.SPIFFESocketVariable)}
 
-	configMaps, err := kube.List[corev1.ConfigMap](ctx, c.api, metav1.NamespaceAll, metav1.ListOptions{})
+	configMaps, err := kube.List[corev1.ConfigMap](ctx, fd.api, metav1.NamespaceAll, metav1.ListOptions{})
 	if kube.Unreadable(err) { // as in Helm's setup Job
 		return general, nil
 	}
 	if err != nil {
-		return general, fmt.Errorf("the API server %s: list ConfigMaps: %w", c.api.Host, err)
+		return general, fmt.Errorf("the API server %s: list ConfigMaps: %w", fd.api.Host, err)
 	}
 
-	_, pods, err := c.listPodsAndNamespaces(ctx)
+	_, pods, err := fd.listPodsAndNamespaces(ctx)
 	return append(general, refusedSVIDClients(pods, configMaps, port)...), err
 }
 

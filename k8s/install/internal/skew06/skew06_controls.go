@@ -1,4 +1,4 @@
-package install
+package skew06
 
 import (
 	"context"
@@ -34,19 +34,19 @@ var ignoredControls = rollback.Loss{
 }
 
 // controlsIgnoredBy06 returns the ports that only this version restricts.
-func (c *Cluster) controlsIgnoredBy06(ctx context.Context, o options.Options) ([]gateway.Restriction, error) {
+func (fd Finder) controlsIgnoredBy06(ctx context.Context, o options.Options) ([]gateway.Restriction, error) {
 	if o.Gateway.Enabled {
 		return nil, nil
 	}
-	return accesscontrols.Find(ctx, c.api, o, accesscontrols.ServiceKinds)
+	return accesscontrols.Find(ctx, fd.api, o, accesscontrols.ServiceKinds)
 }
 
-func (c *Cluster) controlClosures(ctx context.Context, o options.Options) (lines []string, err error) {
+func (fd Finder) controlClosures(ctx context.Context, o options.Options) (lines []string, err error) {
 	kinds := accesscontrols.ServiceKinds
 	if o.Gateway.Enabled {
 		kinds = slices.Concat(kinds, accesscontrols.RouteKinds)
 	}
-	all, err := accesscontrols.Find(ctx, c.api, o, kinds)
+	all, err := accesscontrols.Find(ctx, fd.api, o, kinds)
 	if len(all) > 0 && !o.Gateway.Enabled {
 		lines = append(lines, fmt.Sprintf("these access controls will take effect without the gateway: %s; "+
 			"delete those that you do not want", accesscontrols.Describe(all)))
@@ -62,8 +62,8 @@ func (c *Cluster) controlClosures(ctx context.Context, o options.Options) (lines
 }
 
 // audienceClosures names the RoutePolicies that have relied on 0.6.0's default, which was any audience.
-func (c *Cluster) audienceClosures(ctx context.Context) (lines []string, err error) {
-	err = kube.Scan(ctx, c.api, kinds.Named(routepolicy.Kind), func(object rollback.Object) {
+func (fd Finder) audienceClosures(ctx context.Context) (lines []string, err error) {
+	err = kube.Scan(ctx, fd.api, kinds.Named(routepolicy.Kind), func(object rollback.Object) {
 		text, _ := json.Marshal(object["spec"]) // It was decoded from JSON.
 		spec, _, _ := routepolicy.Parse(text)
 		lacksAudiences := func(p routepolicy.JWTProvider) bool { return p.Audiences == nil }
@@ -79,8 +79,8 @@ func (c *Cluster) audienceClosures(ctx context.Context) (lines []string, err err
 }
 
 // annotationClosures names the Services with an annotation that 0.6.0 has ignored.
-func (c *Cluster) annotationClosures(ctx context.Context) (lines []string, err error) {
-	err = kube.Scan(ctx, c.api, kinds.Named("Service"), func(object rollback.Object) {
+func (fd Finder) annotationClosures(ctx context.Context) (lines []string, err error) {
+	err = kube.Scan(ctx, fd.api, kinds.Named("Service"), func(object rollback.Object) {
 		service := unstructured.Unstructured{Object: object}
 		name := service.GetNamespace() + "/" + service.GetName()
 		given := service.GetAnnotations()
@@ -108,20 +108,20 @@ func (c *Cluster) annotationClosures(ctx context.Context) (lines []string, err e
 }
 
 // ingressClosures names the Ingresses that will serve fewer requests.
-func (c *Cluster) ingressClosures(ctx context.Context, o options.Options) (lines []string, err error) {
+func (fd Finder) ingressClosures(ctx context.Context, o options.Options) (lines []string, err error) {
 	if !o.Gateway.Enabled {
 		return nil, nil
 	}
 
 	services := map[lb.Name]map[string]string{}
-	servicesErr := kube.Scan(ctx, c.api, kinds.Named("Service"), func(object rollback.Object) {
+	servicesErr := kube.Scan(ctx, fd.api, kinds.Named("Service"), func(object rollback.Object) {
 		s := unstructured.Unstructured{Object: object}
 		services[lb.Name{Namespace: s.GetNamespace(), Name: s.GetName()}] = s.GetAnnotations()
 	})
 
 	checker := rollback.Checker{
 		Chained: o.Mode == options.ModeChained,
-		List:    func(k kinds.Kind, each func(rollback.Object)) error { return kube.Scan(ctx, c.api, k, each) },
+		List:    func(k kinds.Kind, each func(rollback.Object)) error { return kube.Scan(ctx, fd.api, k, each) },
 	}
 	err = checker.EachServed(kinds.Named(routing.KindIngress), func(object rollback.Object) {
 		var i networkingv1.Ingress
@@ -159,8 +159,9 @@ func unreadClosure(i *networkingv1.Ingress, services map[lb.Name]map[string]stri
 	return nil
 }
 
-func (c *Cluster) addControlLosses(ctx context.Context, o options.Options, lost *rollback.Losses) error {
-	all, err := c.controlsIgnoredBy06(ctx, o)
+// AddControlLosses adds the access controls that nothing would enforce after a rollback.
+func (fd Finder) AddControlLosses(ctx context.Context, o options.Options, lost *rollback.Losses) error {
+	all, err := fd.controlsIgnoredBy06(ctx, o)
 	for _, r := range all {
 		lost.Add(ignoredControls, accesscontrols.Describe([]gateway.Restriction{r}))
 	}

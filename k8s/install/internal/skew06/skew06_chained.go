@@ -1,4 +1,4 @@
-package install
+package skew06
 
 import (
 	"cmp"
@@ -22,7 +22,7 @@ import (
 )
 
 // chainedClosures describes what 0.6.0 left to the primary CNI plugin, or to the network.
-func (c *Cluster) chainedClosures(ctx context.Context, o options.Options, peers []api.Peer) (lines []string, err error) {
+func (fd Finder) chainedClosures(ctx context.Context, o options.Options, peers []api.Peer) (lines []string, err error) {
 	if o.Mode != options.ModeChained {
 		return nil, nil
 	}
@@ -39,12 +39,12 @@ func (c *Cluster) chainedClosures(ctx context.Context, o options.Options, peers 
 		return lines, nil
 	}
 
-	cilium, err := c.detector.FindCilium(ctx)
+	cilium, err := fd.detector.FindCilium(ctx)
 	if err != nil || cilium != nil {
 		return lines, err // Cilium enforces these policies, as before.
 	}
 
-	policies, err := c.listPolicies(ctx)
+	policies, err := fd.listPolicies(ctx)
 	policies = policy.Enforced(policies)
 	for _, p := range policies {
 		if p.Ref.Kind != policy.KindClusterNetworkPolicy || p.ReadByPlugins() {
@@ -76,8 +76,8 @@ func identifiesClients(p *policy.Policy) bool {
 	return slices.ContainsFunc(p.Specs, func(s policy.Spec) bool { return slices.ContainsFunc(s.Rules, needsClient) })
 }
 
-// pluginPolicyClosures names the primary CNI plugin's policies whose pods are isolated toward peers.
-func (c *Cluster) pluginPolicyClosures(ctx context.Context, o options.Options) (closures []string, err error) {
+// PluginPolicyClosures names the primary CNI plugin's policies whose pods are isolated toward peers.
+func (fd Finder) PluginPolicyClosures(ctx context.Context, o options.Options) (closures []string, err error) {
 	if !detect.PolicyModeOf(&o, nil).Enforces() {
 		return nil, nil
 	}
@@ -87,17 +87,17 @@ func (c *Cluster) pluginPolicyClosures(ctx context.Context, o options.Options) (
 			continue
 		}
 		if t.Aggregated {
-			err := crdwatch.Find(ctx, c.api.Core, t.CRDName())
+			err := crdwatch.Find(ctx, fd.api.Core, t.CRDName())
 			if apierrors.IsNotFound(err) {
 				continue
 			}
 			if err != nil {
-				return nil, fmt.Errorf("the API server %s: read the CRD %s: %w", c.api.Host, t.CRDName(), err)
+				return nil, fmt.Errorf("the API server %s: read the CRD %s: %w", fd.api.Host, t.CRDName(), err)
 			}
 		}
 
 		kind := kinds.Kind{Group: t.Group, Resource: t.Resource, Versions: t.Versions}
-		err := kube.Scan(ctx, c.api, kind, func(fields rollback.Object) {
+		err := kube.Scan(ctx, fd.api, kind, func(fields rollback.Object) {
 			object := unstructured.Unstructured{Object: fields}
 			d := t.Read(o.ClusterName, object.GetNamespace(), object.GetName(), fields["spec"])
 			if t.Translated() {

@@ -1,4 +1,4 @@
-package install
+package skew06
 
 import (
 	"cmp"
@@ -20,22 +20,22 @@ import (
 
 // portClosures describes the deny rules that clients of 0.6.0 could pass at a node port or host
 // port, each with the first pod behind such a port.
-func (c *Cluster) portClosures(ctx context.Context, o options.Options) (lines []string, err error) {
-	policies, err := c.listPolicies(ctx)
+func (fd Finder) portClosures(ctx context.Context, o options.Options) (lines []string, err error) {
+	policies, err := fd.listPolicies(ctx)
 	if err != nil || !slices.ContainsFunc(policies, hasDenyRule) {
 		return nil, err
 	}
-	if policies, err = c.withAPIServers(ctx, policies); err != nil {
+	if policies, err = fd.withAPIServers(ctx, policies); err != nil {
 		return nil, err
 	}
 
-	namespaces, pods, err := c.listPodsAndNamespaces(ctx)
+	namespaces, pods, err := fd.listPodsAndNamespaces(ctx)
 	if err != nil {
 		return nil, err
 	}
-	services, err := kube.List[corev1.Service](ctx, c.api, metav1.NamespaceAll, metav1.ListOptions{})
+	services, err := kube.List[corev1.Service](ctx, fd.api, metav1.NamespaceAll, metav1.ListOptions{})
 	if err != nil {
-		return nil, fmt.Errorf("the API server %s: list Services: %w", c.api.Host, err)
+		return nil, fmt.Errorf("the API server %s: list Services: %w", fd.api.Host, err)
 	}
 	withNodePorts := map[string][]corev1.Service{}
 	for _, s := range services {
@@ -74,14 +74,14 @@ func hasDenyRule(p *policy.Policy) bool {
 }
 
 // listPodsAndNamespaces returns the labels of each namespace, and all pods.
-func (c *Cluster) listPodsAndNamespaces(ctx context.Context) (map[string]map[string]string, []corev1.Pod, error) {
-	namespaces, err := kube.List[corev1.Namespace](ctx, c.api, "", metav1.ListOptions{})
+func (fd Finder) listPodsAndNamespaces(ctx context.Context) (map[string]map[string]string, []corev1.Pod, error) {
+	namespaces, err := kube.List[corev1.Namespace](ctx, fd.api, "", metav1.ListOptions{})
 	if err != nil {
-		return nil, nil, fmt.Errorf("the API server %s: list namespaces: %w", c.api.Host, err)
+		return nil, nil, fmt.Errorf("the API server %s: list namespaces: %w", fd.api.Host, err)
 	}
-	pods, err := kube.List[corev1.Pod](ctx, c.api, metav1.NamespaceAll, metav1.ListOptions{})
+	pods, err := kube.List[corev1.Pod](ctx, fd.api, metav1.NamespaceAll, metav1.ListOptions{})
 	if err != nil {
-		return nil, nil, fmt.Errorf("the API server %s: list pods: %w", c.api.Host, err)
+		return nil, nil, fmt.Errorf("the API server %s: list pods: %w", fd.api.Host, err)
 	}
 
 	labelsOf := map[string]map[string]string{}

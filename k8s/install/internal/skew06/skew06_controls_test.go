@@ -1,4 +1,4 @@
-package install
+package skew06
 
 import (
 	"fmt"
@@ -6,42 +6,14 @@ import (
 	"strings"
 	"testing"
 
-	"causeway/k8s/install/internal/accesscontrols"
+	"causeway/k8s/install/internal/kubetest"
 	"causeway/k8s/install/options"
 	"causeway/k8s/rollback"
 )
 
-// restrictedCluster has a Service, a mesh route for it, and a RoutePolicy.
-func restrictedCluster(t *testing.T, target, fields string) *Cluster {
-	return clusterOf(t, map[string]string{
-		"routepolicies": `{apiVersion: causeway.io/v1, kind: RoutePolicyList, items: [{metadata: {namespace: shop,
-			name: login}, spec: {targetRefs: [{kind: ` + target + `, name: pay}], ` + fields + "}}]}",
-		"httproutes": `{apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRouteList, items: [{metadata: {namespace: shop,
-			name: pay}, spec: {parentRefs: [{group: "", kind: Service, name: pay}], rules: [{backendRefs: [{name: pay, port: 80}]}]}}]}`,
-		"services": `{apiVersion: v1, kind: ServiceList, items: [{spec: {ports: [{name: http, port: 80}]},
-			metadata: {namespace: shop, name: pay}}]}`,
-	})
-}
-
-const password = "basicAuth: {secretRef: {name: users}}"
-
-func TestGatewayStaysWhileRoutesRestrictServices(t *testing.T) {
-	for _, c := range []struct {
-		target, fields string
-		rejected       bool
-	}{{"HTTPRoute", password, true}, {"HTTPRoute", "hsts: {}", false}, {"Service", password, false}} {
-		has := options.Options{Namespace: "causeway", Gateway: options.Gateway{Enabled: true}}
-
-		err := accesscontrols.CheckGatewayRemoval(t.Context(), restrictedCluster(t, c.target, c.fields).api, has, options.Options{})
-		if (err != nil) != c.rejected || (err != nil && !strings.Contains(err.Error(), "shop/pay port http (HTTPRoute shop/pay)")) {
-			t.Errorf("%+v: removing the gateway: %v", c, err)
-		}
-	}
-}
-
 func TestControlsThat06Ignores(t *testing.T) {
 	const named = "shop/pay port http (RoutePolicy shop/login)"
-	cluster := restrictedCluster(t, "Service", password)
+	cluster := finderOf(t, kubetest.RestrictedService("Service", kubetest.BasicAuth))
 
 	for _, enabled := range []bool{false, true} {
 		o := options.Options{Gateway: options.Gateway{Enabled: enabled}}
@@ -53,7 +25,7 @@ func TestControlsThat06Ignores(t *testing.T) {
 		}
 
 		var lost rollback.Losses
-		err = cluster.addControlLosses(t.Context(), o, &lost)
+		err = cluster.AddControlLosses(t.Context(), o, &lost)
 		if refused := len(lost) == 1 && lost[0].Fatal && lost[0].UsedBy() == named; err != nil || refused == enabled {
 			t.Errorf("gateway %t: a rollback loses %+v, %v", enabled, lost, err)
 		}
@@ -61,7 +33,7 @@ func TestControlsThat06Ignores(t *testing.T) {
 }
 
 func TestUpgradeNamesSettingsThatWillClose(t *testing.T) {
-	cluster := clusterOf(t, map[string]string{
+	cluster := finderOf(t, map[string]string{
 		"routepolicies": `{apiVersion: causeway.io/v1, kind: RoutePolicyList, items: [
 			{metadata: {namespace: shop, name: any}, spec: {jwt: {providers: [{issuer: a}]}}},
 			{metadata: {namespace: shop, name: own}, spec: {jwt: {providers: [{issuer: a, audiences: [b]}]}}}]}`,
@@ -96,7 +68,7 @@ func TestUpgradeNamesSettingsThatWillClose(t *testing.T) {
 
 func TestUpgradeNamesPoliciesThatWillRestrictGateways(t *testing.T) {
 	const head = "apiVersion: cilium.io/v2, kind: CiliumClusterwideNetworkPolicy"
-	cluster := clusterOf(t, map[string]string{"ciliumclusterwidenetworkpolicies": `{` + head + `List, items: [
+	cluster := finderOf(t, map[string]string{"ciliumclusterwidenetworkpolicies": `{` + head + `List, items: [
 		{` + head + `, metadata: {name: lockdown}, spec: {endpointSelector: {}, ingress: [{fromEntities: [cluster]}]}},
 		{` + head + `, metadata: {name: dns}, spec: {endpointSelector: {}, egress: [{toEntities: [host]}]}},
 		{` + head + `, metadata: {name: adds}, spec: {endpointSelector: {}, egress: [{}], enableDefaultDeny: {egress: false}}},
