@@ -119,7 +119,8 @@ func TestClaimsAndRangesInEtcd(t *testing.T) {
 	if three.ownerOf("10.0.1.7") != "node2" {
 		t.Error("the stale claim won")
 	}
-	if lost := LostClaims(one.tables, back.NodeName()); len(lost) != 1 || !strings.Contains(lost[0].Message(), "default/old") ||
+	lost := LostClaims(one.tables, back.NodeName())
+	if len(lost) != 1 || !strings.Contains(lost[0].Message(), "default/old") ||
 		len(LostClaims(two.tables, identity.NodeName{Cluster: "west", Node: "node2"})) > 0 {
 		t.Errorf("node1 reports %q", lost)
 	}

@@ -201,7 +201,8 @@ func (o *Overview) addLivenessProblems(rows []identity.Liveness, reaches []ident
 		case identity.NodeSuspect, identity.NodeDead:
 			p = nodeProblem(row).WithCode(problem.CodeNodeDown)
 		case identity.NodeAgentDown:
-			p = problem.New(problem.Gossip, "node %s: agent-down, %s, so its backends stay in service", row.NodeName(), row.Reason).
+			p = problem.New(problem.Gossip, "node %s: agent-down, %s, so its backends stay in service",
+				row.NodeName(), row.Reason).
 				WithCode(problem.CodeAgentDown)
 		default:
 			continue

@@ -259,7 +259,10 @@ func (c *agentClient) description(ctx context.Context) (d Description, err error
 
 func (c *agentClient) describedBy(ctx context.Context, d Description) *localCluster {
 	s := *c.Config
-	s.Mesh, s.Aliases, s.Requires, s.StoreEndpoints = d.Mesh, addressplan.ReceivedPool(d.Aliases), d.Requires, d.StoreEndpoints
+	s.Mesh = d.Mesh
+	s.Aliases = addressplan.ReceivedPool(d.Aliases)
+	s.Requires = d.Requires
+	s.StoreEndpoints = d.StoreEndpoints
 	s.Cluster = func() identity.ClusterInfo { return d.Cluster }
 	s.Endpoints = func() []string { return d.Endpoints }
 	s.Exposure, s.TransitEndpoints = func(context.Context) preflight.Exposure { return d.Exposure }, d.Exposure.Transit
@@ -269,7 +272,9 @@ func (c *agentClient) describedBy(ctx context.Context, d Description) *localClus
 		return c.call(ctx, rpc.MethodAdopt, keys, rpc.Into(&d.Ring))
 	}
 	s.Networks = func() (all []addressplan.Network, err error) {
-		err = c.call(ctx, rpc.MethodNetworks, nil, rpc.Each(func(some []addressplan.Network) { all = append(all, some...) }))
+		err = c.call(ctx, rpc.MethodNetworks, nil, rpc.Each(func(some []addressplan.Network) {
+			all = append(all, some...)
+		}))
 		return append(all, c.directory.attachedNetworks()...), err
 	}
 	if c.cfg.NodeCredentials {

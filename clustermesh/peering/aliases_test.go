@@ -92,7 +92,9 @@ func TestNoRoomOnEitherSideChangesNothing(t *testing.T) {
 
 func TestNodesHaveToBeUnique(t *testing.T) {
 	east := preflight.Side{Info: withRanges("east", 1, k3s), Endpoints: []string{"192.0.2.1:7958"}}
-	east.Peers = []preflight.KnownPeer{{Info: peeringtest.Cluster("green", 3), State: records.Connected, Endpoints: []string{"192.0.2.3:7958"}}}
+	east.Peers = []preflight.KnownPeer{
+		{Info: peeringtest.Cluster("green", 3), State: records.Connected, Endpoints: []string{"192.0.2.3:7958"}},
+	}
 	for at, want := range map[string]string{
 		"192.0.2.3:7958": "if green is gone, run in east: clustermesh disconnect green",
 		"192.0.2.2:7958": "[]",

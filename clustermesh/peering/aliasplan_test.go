@@ -33,7 +33,9 @@ func TestNewPeerHidesNoLocalNetwork(t *testing.T) {
 		"not masqueraded":          {direct, addressplan.Network{Range: subnet, Assumed: true}, 0},
 		"transit":                  {transit, addressplan.Network{Range: subnet}, 1},
 		"transit, not masqueraded": {transit, addressplan.Network{Range: subnet, Assumed: true}, 1},
-		"already connected":        {records.Peer{Cluster: west, State: records.Connected}, addressplan.Network{Range: subnet}, 0},
+		"already connected": {
+			records.Peer{Cluster: west, State: records.Connected}, addressplan.Network{Range: subnet}, 0,
+		},
 	} {
 		plan := addressplan.Plan{Self: east, Pool: addressplan.DefaultPool, Local: []addressplan.Network{tc.network}}
 		if aliases, err := plan.Choose(tc.before, west); err != nil || len(aliases) != tc.want {
@@ -87,7 +89,8 @@ func TestPoolFollowsTheOldestAgent(t *testing.T) {
 		}
 	}
 
-	if sent := addressplan.SentPool(addressplan.DefaultPool); records.OverlapsAny(addressplan.DefaultPool[0], sent) || !slices.Equal(addressplan.ReceivedPool(sent), addressplan.DefaultPool) {
+	if sent := addressplan.SentPool(addressplan.DefaultPool); records.OverlapsAny(addressplan.DefaultPool[0], sent) ||
+		!slices.Equal(addressplan.ReceivedPool(sent), addressplan.DefaultPool) {
 		t.Errorf("a CA holder gets the pool %v", sent)
 	}
 }

@@ -62,7 +62,9 @@ func (a *agentDirectory) attachedNetworks() (all []addressplan.Network) {
 	defer a.mu.Unlock()
 	for key, networks := range a.attached {
 		for _, cidr := range networks {
-			all = append(all, addressplan.Network{Range: cidr, Use: "node " + a.nodes[key].Name + " has a route to it", Attached: true})
+			all = append(all, addressplan.Network{
+				Range: cidr, Use: "node " + a.nodes[key].Name + " has a route to it", Attached: true,
+			})
 		}
 	}
 	return all

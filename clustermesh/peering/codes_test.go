@@ -29,7 +29,9 @@ func TestRewordedRefusalKeepsItsCode(t *testing.T) {
 }
 
 func TestRewordedCheckKeepsItsCode(t *testing.T) {
-	silent := peercheck.Check{Detail: "reworded", Code: peercheck.CodeOf(fmt.Errorf("dial: %w", endpointcheck.ErrNoResponse))}
+	silent := peercheck.Check{
+		Detail: "reworded", Code: peercheck.CodeOf(fmt.Errorf("dial: %w", endpointcheck.ErrNoResponse)),
+	}
 	refused := peercheck.Check{Detail: "reworded", Code: peercheck.CodeOf(fmt.Errorf("dial: %w", syscall.ECONNREFUSED))}
 	if !silent.TimedOut() || silent.Refused() || !refused.Refused() || refused.TimedOut() {
 		t.Errorf("got %+v and %+v", silent, refused)

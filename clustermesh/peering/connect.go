@@ -373,7 +373,8 @@ func (e *ConflictError) Error() string {
 // not match the token or runs an unsupported version.
 func (c *connect) readIssuer(resp *rpc.LookResponse) (preflight.Side, error) {
 	if got := resp.GetIssuer().GetProtocol(); got != preflight.Protocol {
-		return preflight.Side{}, errors.New(preflight.ProtocolConflict(c.local.Self.Cluster, preflight.Protocol, c.token.Cluster, got))
+		conflict := preflight.ProtocolConflict(c.local.Self.Cluster, preflight.Protocol, c.token.Cluster, got)
+		return preflight.Side{}, errors.New(conflict)
 	}
 	issuer, err := preflight.ParseSide(resp.GetIssuer())
 	if err != nil {
@@ -399,7 +400,8 @@ func (c *connect) checkClock(theirs, received time.Time, took time.Duration) err
 		skew = -skew
 	}
 	check := peercheck.Check{
-		Name: peercheck.CheckClock, From: c.local.Self.Cluster, To: c.token.Cluster, Target: c.endpoint, Outcome: peercheck.OK, Took: took,
+		Name: peercheck.CheckClock, From: c.local.Self.Cluster, To: c.token.Cluster,
+		Target: c.endpoint, Outcome: peercheck.OK, Took: took,
 		Detail: fmt.Sprintf("%s's clock is %s %s this node's", c.token.Cluster, skew.Round(time.Millisecond), ahead),
 	}
 	if skew < time.Millisecond {

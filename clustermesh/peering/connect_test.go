@@ -304,7 +304,8 @@ func TestOneConnectAtATime(t *testing.T) {
 	east.mustConnect(west)
 
 	// The lock of a connect that died is taken over.
-	must(t, east.Store.Put(t.Context(), connectlock.Key, records.Encode(connectlock.Owner{Node: "node2", At: time.Now().Add(-3 * time.Minute)})))
+	stale := connectlock.Owner{Node: "node2", At: time.Now().Add(-3 * time.Minute)}
+	must(t, east.Store.Put(t.Context(), connectlock.Key, records.Encode(stale)))
 	_, err := east.connect(west.token(tokens.Options{}), ConnectOptions{})
 	wantError(t, err, "already connected")
 }

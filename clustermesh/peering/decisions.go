@@ -268,7 +268,8 @@ func (w *accessWatch) repairIntents(ctx context.Context) error {
 // It needs a running [Decisions.WatchAccess].
 func (d *Decisions) FormerPeers() (names []string) {
 	for _, s := range d.memory.States() {
-		if (s.Record == nil || s.Record.State == records.Left) && !s.Lost && !s.Forgotten() && len(names) < records.MaxNamed {
+		if (s.Record == nil || s.Record.State == records.Left) &&
+			!s.Lost && !s.Forgotten() && len(names) < records.MaxNamed {
 			names = append(names, s.Peer)
 		}
 	}

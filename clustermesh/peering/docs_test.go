@@ -45,7 +45,8 @@ func TestDocumentedFormats(t *testing.T) {
 	same(t, documented(t, page, `{"cluster": {"name": "west"`), records.EncodePeer(p))
 
 	for _, key := range []string{
-		castore.Key, gossipkeys.RingKey, records.PeerKey("CLUSTER"), tokens.Key("ID"), connectlock.Key, peerstore.NewStoreKey, peerstore.RestoredKey,
+		castore.Key, gossipkeys.RingKey, records.PeerKey("CLUSTER"), tokens.Key("ID"),
+		connectlock.Key, peerstore.NewStoreKey, peerstore.RestoredKey,
 		peerstore.IntentPrefix + "CLUSTER",
 	} {
 		if name := "| `" + strings.TrimPrefix(key, "causeway/private/v1/") + "` |"; !strings.Contains(page, name) {

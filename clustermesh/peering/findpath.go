@@ -88,7 +88,7 @@ func (c *connect) findPath(ctx context.Context, first *rpc.LookResponse) error {
 	if wait.Expired(ctx) {
 		return err
 	}
-	return &preflight.NoPathError{err, preflight.PathAdvice(c.own, c.issuer, c.choice)}
+	return &preflight.NoPathError{Err: err, Advice: preflight.PathAdvice(c.own, c.issuer, c.choice)}
 }
 
 // ownSideOn returns this cluster's description for a request about a path.
@@ -141,7 +141,7 @@ func (c *connect) conflictError(all []string) error {
 			err, c.own.Info.Name, c.token.Cluster, c.choice)
 	}
 	if c.own.Path == records.ChooseDirect && len(preflight.NodeConflicts(c.own, c.issuer)) > 0 {
-		return &preflight.NoPathError{err, preflight.PathAdvice(c.own, c.issuer, c.choice)}
+		return &preflight.NoPathError{Err: err, Advice: preflight.PathAdvice(c.own, c.issuer, c.choice)}
 	}
 	return err
 }
@@ -228,9 +228,10 @@ func (t *trial) probeAPI(ctx context.Context, report func(peercheck.Check)) erro
 	if slices.Contains(endpoints, t.endpoint) || len(preflight.CandidatePaths(t.own, t.issuer, records.ChooseAuto)) == 1 {
 		return nil
 	}
-	err := peernet.ProbeAny(ctx, endpoints, report, func(ctx context.Context, at string, report func(peercheck.Check)) (net.Conn, error) {
-		return t.apiProbe(t.own, at, report).Open(ctx)
-	})
+	err := peernet.ProbeAny(ctx, endpoints, report,
+		func(ctx context.Context, at string, report func(peercheck.Check)) (net.Conn, error) {
+			return t.apiProbe(t.own, at, report).Open(ctx)
+		})
 	if err != nil {
 		return fmt.Errorf("%s's peering API cannot be reached: %w", t.token.Cluster, err)
 	}

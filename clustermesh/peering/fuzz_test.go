@@ -167,8 +167,11 @@ func FuzzRequests(f *testing.F) {
 		for i := range methods {
 			for _, m := range []proto.Message{
 				&rpc.LookRequest{Token: token, Joiner: joiner.Message(), Probe: true},
-				&rpc.JoinRequest{Token: token, Joiner: joiner.Message(), Certificate: joiner.AuthorityPEM, Request: request},
-				&rpc.VerifyRequest{Wait: true, Timeout: 1}, &rpc.RenewRequest{Request: request}, &rpc.LeaveRequest{Undo: true},
+				&rpc.JoinRequest{
+					Token: token, Joiner: joiner.Message(), Certificate: joiner.AuthorityPEM, Request: request,
+				},
+				&rpc.VerifyRequest{Wait: true, Timeout: 1},
+				&rpc.RenewRequest{Request: request}, &rpc.LeaveRequest{Undo: true},
 				&rpc.IntroduceRequest{To: "north"}, &rpc.InviteRequest{Cluster: "south"},
 			} {
 				f.Add(i, i%3, mustGet[[]byte](f)(proto.Marshal(m)))
@@ -208,7 +211,9 @@ func FuzzAnswers(f *testing.F) {
 		Issuer: issuer.Message(), Conflicts: []string{"x"},
 		Probes: []*rpc.CheckResult{rpc.CheckMessage(peercheck.Check{Name: peercheck.CheckTCP, Outcome: peercheck.OK})},
 	})))
-	f.Add(mustGet[[]byte](f)(proto.Marshal(&rpc.JoinResponse{Certificate: issuer.AuthorityPEM, Keys: [][]byte{make([]byte, 32)}})))
+	f.Add(mustGet[[]byte](f)(proto.Marshal(&rpc.JoinResponse{
+		Certificate: issuer.AuthorityPEM, Keys: [][]byte{make([]byte, 32)},
+	})))
 	own := sampleSide("east", 1)
 	east := bareCluster(f, "east", 1)
 	local := mustGet[*localCluster](f)(east.role.describe(f.Context()))
@@ -283,7 +288,9 @@ func FuzzDeclaration(f *testing.F) {
 }
 
 func FuzzReport(f *testing.F) {
-	for _, r := range []*rpc.ReportResponse{{Node: "n1", Mtu: 1400, Problems: []string{"x"}}, {At: 1 << 60}, {Loss: math.NaN()}} {
+	for _, r := range []*rpc.ReportResponse{
+		{Node: "n1", Mtu: 1400, Problems: []string{"x"}}, {At: 1 << 60}, {Loss: math.NaN()},
+	} {
 		f.Add(mustGet[[]byte](f)(proto.Marshal(r)))
 	}
 	f.Fuzz(func(t *testing.T, data []byte) {

@@ -34,7 +34,8 @@ func TestHoldersConnectWithEachKindOfCluster(t *testing.T) {
 		{east.cluster, west}, {west, east.cluster}, {north.cluster, east.cluster}, {east.cluster, north.cluster},
 	} {
 		p := pair[0].peer(pair[1].Self.Cluster)
-		if p.State != records.Connected || p.Restricted != (pair[1] != west) || (p.Access == records.AccessRead) != (pair[0] != west) {
+		if p.State != records.Connected || p.Restricted != (pair[1] != west) ||
+			(p.Access == records.AccessRead) != (pair[0] != west) {
 			t.Errorf("%s has %s as %s, restricted: %t, access: %q",
 				pair[0].Self.Cluster, p.Name(), p.State, p.Restricted, p.Access)
 		}
@@ -67,7 +68,9 @@ func changes(ctx context.Context) map[string]func(*rpc.Link) error {
 		"Restrict": func(l *rpc.Link) error {
 			return only(rpc.NewControlClient(l.GRPC).Restrict(ctx, &rpc.RestrictRequest{Request: request}))
 		},
-		"Keyring": func(l *rpc.Link) error { return only(rpc.NewControlClient(l.GRPC).Keyring(ctx, &rpc.KeyringRequest{})) },
+		"Keyring": func(l *rpc.Link) error {
+			return only(rpc.NewControlClient(l.GRPC).Keyring(ctx, &rpc.KeyringRequest{}))
+		},
 	}
 }
 
@@ -255,7 +258,9 @@ func TestMigrationKeepsTheUser(t *testing.T) {
 	shared.mustConnect(west)
 	users := west.readers()
 	east := migrate(shared)
-	testenv.Eventually(t, "the connection is converted", func() bool { return east.peer("west").Access == records.AccessRead })
+	testenv.Eventually(t, "the connection is converted", func() bool {
+		return east.peer("west").Access == records.AccessRead
+	})
 	if !west.peer("east").Restricted || !slices.Equal(west.readers(), users) {
 		t.Errorf("restricted: %t; users %v, before %v", west.peer("east").Restricted, west.readers(), users)
 	}

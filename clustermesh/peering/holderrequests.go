@@ -54,7 +54,9 @@ func (h *Holder) holderMethods() rpc.LocalHandler {
 		rpc.MethodCheck:    forPeer(rpc.MethodCheck, h.check),
 		rpc.MethodAttached: rpc.Method(h.noteAttached),
 		rpc.MethodSettle:   forPeer(rpc.MethodSettle, h.settle),
-		rpc.MethodRenew:    forPeer(rpc.MethodRenew, func(ctx context.Context, p records.Peer) error { return h.Renew(ctx, p.Name()) }),
+		rpc.MethodRenew: forPeer(rpc.MethodRenew, func(ctx context.Context, p records.Peer) error {
+			return h.Renew(ctx, p.Name())
+		}),
 		rpc.MethodRelocate: forPeer(rpc.MethodRelocate, func(ctx context.Context, p records.Peer) error {
 			h.agents.learnPeer(ctx, p.Name())
 			return h.Relocate(ctx, p.Name())

@@ -41,7 +41,8 @@ func (n *internet) streamThrough(ctx context.Context, from *site, hub, name, ser
 	if p := to.record(self); p.Hub() != hub && (service != peerclient.ServiceAPI || !offered) {
 		return nil, transit.ErrNoOffer
 	}
-	return dialLoopback(ctx, map[string]string{peerclient.ServiceAPI: to.endpoint, peerclient.ServiceStore: to.store}[service])
+	addresses := map[string]string{peerclient.ServiceAPI: to.endpoint, peerclient.ServiceStore: to.store}
+	return dialLoopback(ctx, addresses[service])
 }
 
 // newStar connects west and north, which only dial out, with east.
@@ -108,7 +109,8 @@ func TestConnectThroughHub(t *testing.T) {
 			t.Errorf("the record of %s has the hub %q, and isolated %v", p.Name(), p.Hub(), p.Isolated)
 		}
 	}
-	wantError(t, west.SetPath(t.Context(), "north", PathOptions{Path: records.ChooseTransitTCP}, func(Event) {}), "through a hub")
+	wantError(t, west.SetPath(t.Context(), "north", PathOptions{Path: records.ChooseTransitTCP}, func(Event) {}),
+		"through a hub")
 	for from, to := range map[*site]string{west: "east", east: "west"} {
 		err := from.SetPath(t.Context(), to, PathOptions{Path: records.ChooseDirect, AllowNodeAddressChange: true},
 			func(Event) {})
@@ -242,7 +244,8 @@ func TestInvalidVia(t *testing.T) {
 		"combined":         {Via: "east", Endpoints: []string{"192.0.2.1"}},
 	} {
 		d.Peer, d.Secret = "north", []byte(testSecret)
-		if s := d.Check("west"); s == nil || s.Reason != declaration.ReasonInvalidSpec || !strings.Contains(s.Message, want) {
+		if s := d.Check("west"); s == nil || s.Reason != declaration.ReasonInvalidSpec ||
+			!strings.Contains(s.Message, want) {
 			t.Errorf("via %s: %+v, want %q", d.Via, s, want)
 		}
 	}

@@ -47,7 +47,8 @@ func (l *localCluster) usedIDs(ctx context.Context, except string) (clusterids.S
 // chooseIDs is the issuer's part. It stores the IDs in the joiner's record and in the
 // response.
 func (v *server) chooseIDs(
-	ctx context.Context, local *localCluster, joiner preflight.Side, used *rpc.UsedIDs, p *records.Peer, resp *rpc.JoinResponse,
+	ctx context.Context, local *localCluster, joiner preflight.Side,
+	used *rpc.UsedIDs, p *records.Peer, resp *rpc.JoinResponse,
 ) error {
 	theirs, err := clusterids.Parse(used, joiner.Info)
 	if err != nil {

@@ -107,9 +107,13 @@ func TestTakenIDIsNotStored(t *testing.T) {
 	for _, ids := range [][2]identity.ClusterID{
 		{1, 0}, {known.Cluster.ID, 0}, {known.IDAlias.KnownAs, 0}, {3, known.Cluster.ID},
 	} {
-		p := records.Peer{Cluster: peeringtest.Cluster("north", 3), State: records.Joining, IDAlias: identity.IDAlias{KnownAs: ids[1]}}
+		p := records.Peer{
+			Cluster: peeringtest.Cluster("north", 3), State: records.Joining,
+			IDAlias: identity.IDAlias{KnownAs: ids[1]},
+		}
 		p.Cluster.ID = ids[0]
-		if err := local.writeWithAliases(t.Context(), &p, preflight.Side{Info: p.Cluster}, nil); !errors.Is(err, errIDTaken) {
+		err := local.writeWithAliases(t.Context(), &p, preflight.Side{Info: p.Cluster}, nil)
+		if !errors.Is(err, errIDTaken) {
 			t.Errorf("ID %d, known as %d: %v", ids[0], ids[1], err)
 		}
 	}

@@ -185,7 +185,8 @@ func (v *server) authorizeIntroduction(ctx context.Context, name string) (_, _ r
 		return records.Peer{}, records.Peer{}, v.localFailure(err)
 	}
 	if !found || !records.MayIntroduce(caller.Peer, to.Peer) {
-		return records.Peer{}, records.Peer{}, rpc.Reject(codes.FailedPrecondition, rpc.Refusal_UNKNOWN, "cannot introduce cluster %s", name)
+		return records.Peer{}, records.Peer{}, rpc.Reject(codes.FailedPrecondition, rpc.Refusal_UNKNOWN,
+			"cannot introduce cluster %s", name)
 	}
 	return caller.Peer, to.Peer, nil
 }

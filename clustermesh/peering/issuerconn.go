@@ -37,7 +37,10 @@ func (c *issuerConn) dial(ctx context.Context, own preflight.Side, report func(p
 	}
 	direct, clashes := c.foreignEndpoints(own)
 	if len(direct)+len(c.token.Transit) == 0 {
-		return &preflight.NoPathError{&ConflictError{Cluster: c.token.Cluster, Conflicts: clashes}, preflight.TokenAdvice(own, c.token)}
+		return &preflight.NoPathError{
+			Err:    &ConflictError{Cluster: c.token.Cluster, Conflicts: clashes},
+			Advice: preflight.TokenAdvice(own, c.token),
+		}
 	}
 	type attempt struct {
 		endpoint string
@@ -79,7 +82,7 @@ func (c *issuerConn) dial(ctx context.Context, own preflight.Side, report func(p
 	if wait.Expired(ctx) || errors.Is(cause, transit.ErrRejected) {
 		return err
 	}
-	return &preflight.NoPathError{err, preflight.TokenAdvice(own, c.token)}
+	return &preflight.NoPathError{Err: err, Advice: preflight.TokenAdvice(own, c.token)}
 }
 
 // foreignEndpoints returns the token's API endpoints, except those at which

@@ -166,8 +166,9 @@ func (v *server) Look(ctx context.Context, req *rpc.LookRequest) (*rpc.LookRespo
 		return nil, v.localFailure(err)
 	}
 	resp := &rpc.LookResponse{
-		Issuer: issuer.Message(), Request: request, Conflicts: append(preflight.Conflicts(joiner, issuer), aliasConflicts...),
-		Isolated: t.Isolated, AliasesPods: len(planned.Rejected) > 0,
+		Issuer: issuer.Message(), Request: request,
+		Conflicts: append(preflight.Conflicts(joiner, issuer), aliasConflicts...),
+		Isolated:  t.Isolated, AliasesPods: len(planned.Rejected) > 0,
 	}
 	resp.Conflicts = append(resp.Conflicts, unmetLimits(t, joiner, issuer)...)
 	if req.GetProbe() {
@@ -285,7 +286,8 @@ func (v *server) joinerRecord(local *localCluster, joiner preflight.Side, cert, 
 // and consumes the token in one transaction, so that a token is used if and
 // only if there is a record. It rolls back on failure.
 func (v *server) admit(
-	ctx context.Context, local *localCluster, access peerstore.Administrator, t presentedToken, joiner preflight.Side, p records.Peer,
+	ctx context.Context, local *localCluster, access peerstore.Administrator,
+	t presentedToken, joiner preflight.Side, p records.Peer,
 	request []byte, unlocked kvstore.Condition,
 ) (cert []byte, err error) {
 	authority, err := v.keys.Authority(ctx)

@@ -25,7 +25,8 @@ func chain(t *testing.T) (w *meshWorld, a, b, c *meshCluster) {
 		m.base.Report = func(string) Report { return Report{GossipKeys: fingerprintsOf(m.gossipKeys())} }
 	}
 	a, b, c = w.add("a", 1, reports), w.add("b", 2, reports), w.add("c", 3, reports)
-	mustGet[*events](t)(a.connect(b.token(tokens.Options{Isolated: true, Scope: scope.Scope{Import: scope.None()}}), ConnectOptions{}))
+	token := b.token(tokens.Options{Isolated: true, Scope: scope.Scope{Import: scope.None()}})
+	mustGet[*events](t)(a.connect(token, ConnectOptions{}))
 	mustGet[*events](t)(c.tryJoin(b, ConnectOptions{Isolated: true}))
 	a.setRing(1, b.gossipKeys())
 	c.setRing(1, b.gossipKeys())

@@ -70,7 +70,9 @@ type signCall struct {
 const networksPerMessage = 500
 
 // agentMethods answers a CA holder from this agent's Config.
-func agentMethods(local *localCluster, auth *nodelink.Authenticator, client *peerclient.Client, d *Decisions) rpc.LocalHandler {
+func agentMethods(
+	local *localCluster, auth *nodelink.Authenticator, client *peerclient.Client, d *Decisions,
+) rpc.LocalHandler {
 	admit := func(c nodelink.Caller, method string) error {
 		if !c.HasCAKey && (c.Node == "" || method != rpc.MethodIntents) {
 			return rpc.Reject(codes.PermissionDenied, rpc.Refusal_UNKNOWN,
@@ -81,7 +83,10 @@ func agentMethods(local *localCluster, auth *nodelink.Authenticator, client *pee
 	return rpc.LocalHandler{Auth: auth, Admit: admit, Methods: map[string]rpc.LocalMethod{
 		rpc.MethodDescribe: rpc.Method(func(ctx context.Context, _ any, send func(any)) (err error) {
 			d := local.Node.Describe(ctx)
-			d.Mesh, d.Cluster, d.Aliases, d.Requires = local.Mesh, local.Cluster(), addressplan.SentPool(local.Aliases), local.Requires
+			d.Mesh = local.Mesh
+			d.Cluster = local.Cluster()
+			d.Aliases = addressplan.SentPool(local.Aliases)
+			d.Requires = local.Requires
 			d.Endpoints, d.Ring = local.ownEndpoints(), local.Ring()
 			d.Exposure, d.TransitProxy = local.ownExposure(ctx), local.transitProxy()
 			if d.StoreEndpoints, err = local.ownStoreEndpoints(ctx); err == nil {

@@ -37,8 +37,8 @@ func (v *server) Locate(ctx context.Context, req *rpc.LocateRequest) (*rpc.Locat
 		relocate := func(ctx context.Context) error { return v.locator.Relocate(ctx, p.Name(), &rpc.LocateRequest{}, nil) }
 		timeout := v.network.Timeout(p.Name(), joinTimeout, maintenanceTrips)
 		if err := v.coalescer.Do(ctx, "moved "+p.Name(), timeout, relocate); err != nil {
-			return nil, rpc.Reject(codes.Unavailable, rpc.Refusal_UNKNOWN, "it could not query the new transit addresses: %s",
-				nodelink.Sanitize(err.Error()))
+			return nil, rpc.Reject(codes.Unavailable, rpc.Refusal_UNKNOWN,
+				"it could not query the new transit addresses: %s", nodelink.Sanitize(err.Error()))
 		}
 	}
 	v.followMove(ctx, p.Peer, req.GetEndpoints())

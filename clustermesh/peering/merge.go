@@ -102,7 +102,9 @@ func (c *connect) surveyBoth(h *surveyHold) (ours, theirs mergeplan.Mesh, err er
 		}
 		req := request(c.own)
 		req.Token, req.Joiner = c.credential(), c.own.Message()
-		theirs, err = mergeplan.Collect(func(found func(*rpc.Member) error) error { return requestSurvey(h.ctx, c.link, req, found) })
+		theirs, err = mergeplan.Collect(func(found func(*rpc.Member) error) error {
+			return requestSurvey(h.ctx, c.link, req, found)
+		})
 		return err
 	})
 	return ours, theirs, err
@@ -201,7 +203,9 @@ func errUnreachable(c mergeplan.Member) error {
 
 // connectPairs tries each pair of a record once, and removes those that need no
 // further attempt. The caller holds lock.
-func (m *merger) connectPairs(ctx context.Context, key string, all mergeplan.Mesh, lock *connectlock.Lock, p progress) error {
+func (m *merger) connectPairs(
+	ctx context.Context, key string, all mergeplan.Mesh, lock *connectlock.Lock, p progress,
+) error {
 	r, _, found, err := m.load(ctx, key)
 	if !found {
 		return err

@@ -109,7 +109,8 @@ func (s *Service) MergeProblems() (all problem.List) {
 
 		detail := nodelink.Sanitize(fmt.Sprintf("the merge with the mesh of %s is unfinished since %s: %s",
 			r.Peer, records.FormatTime(r.Since), rest))
-		all = append(all, problem.New(problem.Merge, "%s", detail).About(problem.Cluster, nodelink.Sanitize(r.Peer)).Began(r.Since))
+		all = append(all, problem.New(problem.Merge, "%s", detail).
+			About(problem.Cluster, nodelink.Sanitize(r.Peer)).Began(r.Since))
 	}
 	return all
 }
@@ -230,7 +231,8 @@ func (m *merger) resumePairs(ctx context.Context, key string, r mergeRecord, all
 	if k, found := all[0].Side.Peer(r.Peer); found && k.State == records.Joining && !k.Replaceable {
 		return busyError{fmt.Errorf("the connect with cluster %s has not finished", r.Peer)}
 	}
-	if len(r.Pairs) > 0 && !slices.ContainsFunc(r.Pairs, func(p mergeplan.Pair) bool { return blocks(all, r.Peer, p) == nil }) {
+	if len(r.Pairs) > 0 &&
+		!slices.ContainsFunc(r.Pairs, func(p mergeplan.Pair) bool { return blocks(all, r.Peer, p) == nil }) {
 		return blocks(all, r.Peer, r.Pairs[0])
 	}
 	lock, err := connectlock.Acquire(ctx, &m.Env)

@@ -187,7 +187,8 @@ func (n *internet) stream(ctx context.Context, from *site, name, service string)
 	if !accepts(here, there) || !accepts(there, here) || (!dials(here, to) && !dials(there, from)) {
 		return nil, errors.New("no link")
 	}
-	return dialLoopback(ctx, map[string]string{peerclient.ServiceAPI: to.endpoint, peerclient.ServiceStore: to.store}[service])
+	addresses := map[string]string{peerclient.ServiceAPI: to.endpoint, peerclient.ServiceStore: to.store}
+	return dialLoopback(ctx, addresses[service])
 }
 
 func (s *site) transitWith(peer string) *records.Transit {
@@ -234,20 +235,39 @@ func TestConnectFindsThePath(t *testing.T) {
 		force, want    records.PathChoice
 		problem        []string
 	}{
-		"direct is preferred":      {routed: true, issuer: options{exposed, oneToOne}, joiner: options{oneToOne}, want: records.ChooseDirect},
-		"public before transit":    {issuer: options{exposed, oneToOne}, joiner: options{oneToOne}, want: records.ChoosePublic},
-		"public with equal nodes":  {routed: true, issuer: options{oneToOne, sameNodes}, joiner: options{oneToOne, sameNodes}, want: records.ChoosePublic},
-		"public in one direction":  {issuer: options{exposed, oneToOne}, want: records.ChooseTransit},
-		"transit":                  {issuer: options{exposed}, want: records.ChooseTransit},
-		"transit with equal nodes": {routed: true, issuer: options{exposed, sameNodes}, joiner: options{sameNodes}, want: records.ChooseTransit},
-		"the issuer dials":         {issuer: options{oneToOne}, joiner: options{exposed}, want: records.ChooseTransit},
-		"forced":                   {routed: true, issuer: options{exposed}, force: records.ChooseTransitTCP, want: records.ChooseTransitTCP},
-		"forced in vain":           {issuer: options{exposed}, force: records.ChooseDirect, problem: []string{"no route"}},
-		"forced without a port":    {routed: true, force: records.ChooseTransit, problem: []string{"neither west nor east exposes a transit port"}},
-		"unknown choice":           {force: "pigeon", problem: []string{`invalid path "pigeon"`}},
-		"nothing exposed":          {problem: []string{"east cannot be reached", "--transit loadbalancer"}},
-		"equal nodes only":         {routed: true, issuer: options{sameNodes}, joiner: options{sameNodes}, problem: []string{"have a node at 172.29.0.11", "transit port"}},
-		"a dial-only token":        {joiner: options{exposed}, problem: []string{"create the token here, in west, and run connect in east"}},
+		"direct is preferred": {
+			routed: true, issuer: options{exposed, oneToOne}, joiner: options{oneToOne}, want: records.ChooseDirect,
+		},
+		"public before transit": {
+			issuer: options{exposed, oneToOne}, joiner: options{oneToOne}, want: records.ChoosePublic,
+		},
+		"public with equal nodes": {
+			routed: true, issuer: options{oneToOne, sameNodes},
+			joiner: options{oneToOne, sameNodes}, want: records.ChoosePublic,
+		},
+		"public in one direction": {issuer: options{exposed, oneToOne}, want: records.ChooseTransit},
+		"transit":                 {issuer: options{exposed}, want: records.ChooseTransit},
+		"transit with equal nodes": {
+			routed: true, issuer: options{exposed, sameNodes}, joiner: options{sameNodes}, want: records.ChooseTransit,
+		},
+		"the issuer dials": {issuer: options{oneToOne}, joiner: options{exposed}, want: records.ChooseTransit},
+		"forced": {
+			routed: true, issuer: options{exposed}, force: records.ChooseTransitTCP, want: records.ChooseTransitTCP,
+		},
+		"forced in vain": {issuer: options{exposed}, force: records.ChooseDirect, problem: []string{"no route"}},
+		"forced without a port": {
+			routed: true, force: records.ChooseTransit,
+			problem: []string{"neither west nor east exposes a transit port"},
+		},
+		"unknown choice":  {force: "pigeon", problem: []string{`invalid path "pigeon"`}},
+		"nothing exposed": {problem: []string{"east cannot be reached", "--transit loadbalancer"}},
+		"equal nodes only": {
+			routed: true, issuer: options{sameNodes}, joiner: options{sameNodes},
+			problem: []string{"have a node at 172.29.0.11", "transit port"},
+		},
+		"a dial-only token": {
+			joiner: options{exposed}, problem: []string{"create the token here, in west, and run connect in east"},
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -523,7 +543,9 @@ func TestPeeringsConnectThroughTransit(t *testing.T) {
 			reconcilers = append(reconcilers, NewReconciler(g.holder))
 		}
 		round := func(i int) declaration.Standing {
-			reconcilers[i].Reconcile(t.Context(), declared[i:i+1], func(_ string, s declaration.Standing) { standings[i] = s })
+			reconcilers[i].Reconcile(t.Context(), declared[i:i+1], func(_ string, s declaration.Standing) {
+				standings[i] = s
+			})
 			return standings[i]
 		}
 		if s := round(1); s.Reason != declaration.ReasonWaitingForPeer || !strings.Contains(s.Message, "transit port") {

@@ -44,12 +44,16 @@ func TestRealIPsOfANewPeer(t *testing.T) {
 		north := withPools("north", 3, "10.4.0.0/14")
 		plan := addressplan.Plan{
 			Self: withPools("east", 1, "10.1.0.0/16"), Pool: addressplan.DefaultPool,
-			Others:   []records.Peer{{Cluster: north, RealIPs: identity.RealIPs{CIDRs: north.DeclaredCIDRs}}},
-			Local:    []addressplan.Network{{Range: netip.MustParsePrefix("192.168.1.0/24")}, {Range: netip.MustParsePrefix("10.8.1.0/24")}},
+			Others: []records.Peer{{Cluster: north, RealIPs: identity.RealIPs{CIDRs: north.DeclaredCIDRs}}},
+			Local: []addressplan.Network{
+				{Range: netip.MustParsePrefix("192.168.1.0/24")}, {Range: netip.MustParsePrefix("10.8.1.0/24")},
+			},
 			Machines: []netip.Addr{netip.MustParseAddr("10.8.2.2")},
 		}
 		plan.Local = append(plan.Local, addressplan.Network{Range: netip.MustParsePrefix("10.9.1.0/24"), Pods: true})
-		plan.Local = append(plan.Local, addressplan.Network{Range: rangesOf("172.16.0.0/12")[0]}, addressplan.Network{Range: rangesOf("100.68.0.0/14")[0]})
+		plan.Local = append(plan.Local,
+			addressplan.Network{Range: rangesOf("172.16.0.0/12")[0]},
+			addressplan.Network{Range: rangesOf("100.68.0.0/14")[0]})
 		plan.Machines = append(plan.Machines, netip.MustParseAddr("100.68.0.2"))
 		a, err := plan.Assign(records.Peer{Path: c.path, RealIPs: addressplan.WantsRealIPs}, c.peer)
 		why := strings.Join(a.Rejected, ";")
@@ -107,7 +111,8 @@ func TestDeclarationSwitchesPodIPs(t *testing.T) {
 		}
 		converge(t, east, west)
 		for peer, c := range sides {
-			if p := c.peer(peer); p.HasPodAliases() != (mode == addressplan.PodIPsAlias) || (i == 0 && len(p.RealIPs.CIDRs) > 0) {
+			if p := c.peer(peer); p.HasPodAliases() != (mode == addressplan.PodIPsAlias) ||
+				(i == 0 && len(p.RealIPs.CIDRs) > 0) {
 				t.Errorf("with %s, %s has the aliases %v and %+v", mode, peer, p.Aliases, p.RealIPs)
 			}
 		}

@@ -205,7 +205,8 @@ func (r *Reconciler) check(ctx context.Context, t *declarationState, p records.P
 		}
 	}
 	if err := r.applyRelay(ctx, t.Declaration, p); err != nil {
-		t.last.Reason, t.last.Message = declaration.ReasonPending, nodelink.Sanitize("cannot apply spec.relay: "+err.Error())
+		t.last.Reason = declaration.ReasonPending
+		t.last.Message = nodelink.Sanitize("cannot apply spec.relay: " + err.Error())
 		return
 	}
 	if scopeErr == nil {
@@ -237,7 +238,8 @@ func (r *Reconciler) check(ctx context.Context, t *declarationState, p records.P
 	case p.Change != nil:
 		t.last = *declaration.NewStanding(declaration.ReasonConnecting, "the path to cluster %s is being changed", t.Peer)
 	case len(theirs.Problems) > 0:
-		t.last = *declaration.NewStanding(declaration.ReasonDegraded, "run clustermesh troubleshoot %s: that cluster reports: %s",
+		t.last = *declaration.NewStanding(declaration.ReasonDegraded,
+			"run clustermesh troubleshoot %s: that cluster reports: %s",
 			t.Peer, theirs.Problems[0])
 	default:
 		t.last = *declaration.NewStanding(declaration.ReasonConnected,
@@ -259,8 +261,9 @@ func (r *Reconciler) await(ctx context.Context, t *declarationState) {
 	case err != nil:
 		t.last = *declaration.NewStanding(declaration.ReasonPending, "this cluster's agents are not ready: %s", err)
 	case t.record == records.Left:
-		t.last = *declaration.NewStanding(declaration.ReasonPeerDisconnected, "cluster %s has disconnected this cluster: to reconnect, "+
-			"create the Peering %s there; otherwise delete this one",
+		t.last = *declaration.NewStanding(declaration.ReasonPeerDisconnected,
+			"cluster %s has disconnected this cluster: to reconnect, "+
+				"create the Peering %s there; otherwise delete this one",
 			t.Peer, self)
 	case len(local.ownTransit()) == 0:
 		t.last = *declaration.NewStanding(declaration.ReasonWaitingForPeer,
@@ -292,7 +295,8 @@ func (r *Reconciler) negotiate(ctx context.Context, t *declarationState) {
 				t.last = *declaration.NewStanding(declaration.ReasonConnecting, "joining cluster %s", t.Peer)
 			}
 		case resp.GetProblem() != "":
-			t.last = *declaration.NewStanding(declaration.ReasonWaitingForPeer, "cluster %s failed to join this one, and reports: %s",
+			t.last = *declaration.NewStanding(declaration.ReasonWaitingForPeer,
+				"cluster %s failed to join this one, and reports: %s",
 				t.Peer, resp.GetProblem())
 		default:
 			t.last = *declaration.NewStanding(declaration.ReasonWaitingForPeer,

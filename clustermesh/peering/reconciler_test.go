@@ -93,9 +93,10 @@ func (c *declaring) round() {
 		t.next = time.Time{}
 	}
 	c.standings = map[string]declaration.Standing{}
-	c.reconciler.Reconcile(c.t.Context(), slices.Collect(maps.Values(c.declared.all)), func(peer string, s declaration.Standing) {
-		c.standings[peer] = s
-	})
+	c.reconciler.Reconcile(c.t.Context(), slices.Collect(maps.Values(c.declared.all)),
+		func(peer string, s declaration.Standing) {
+			c.standings[peer] = s
+		})
 }
 
 func (c *declaring) want(peer, reason, text string) {

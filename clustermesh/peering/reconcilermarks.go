@@ -199,7 +199,8 @@ func (r *Reconciler) syncRecords(ctx context.Context, declared func(peer string)
 		// A write would fail a connect or a path change that is in progress.
 		if p.Declared != declared(p.Name()) && p.State != records.Joining && p.Change == nil {
 			p.Declared = !p.Declared
-			_ = r.h.records.Swap(ctx, peerstore.StoredPeer{Peer: p, Revision: e.Revision}) // on failure, the next round repeats this
+			// On failure, the next round repeats this.
+			_ = r.h.records.Swap(ctx, peerstore.StoredPeer{Peer: p, Revision: e.Revision})
 		}
 	}
 	return names, err

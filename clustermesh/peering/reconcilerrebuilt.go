@@ -56,7 +56,8 @@ func (h *Holder) describeRecord(ctx context.Context, req *rpc.PairRequest, resp 
 	}
 	resp.Unpaired = !found || p.State == records.Left
 	pinned := p.PinnedCA()
-	if !found || p.State != records.Connected || records.Replaceable(p.Peer, h.Now()) || bytes.Equal(pinned[:], req.GetAuthority()) {
+	if !found || p.State != records.Connected || records.Replaceable(p.Peer, h.Now()) ||
+		bytes.Equal(pinned[:], req.GetAuthority()) {
 		return nil
 	}
 	d, _ := h.Declarations.Lookup(ctx, p.Name())
@@ -76,7 +77,8 @@ func rejectedCA(self, peer string, resp *rpc.PairResponse) *declaration.Standing
 		return declaration.NewStanding(declaration.ReasonWaitingForPeer, "cluster %s accepts this cluster's new CA "+
 			"once the earlier cluster %s no longer responds", peer, self)
 	}
-	return declaration.NewStanding(declaration.ReasonCARejected, "cluster %s has pinned another CA for %s: if this cluster was rebuilt, %s there",
+	return declaration.NewStanding(declaration.ReasonCARejected,
+		"cluster %s has pinned another CA for %s: if this cluster was rebuilt, %s there",
 		peer, self, records.HowToReplace(self, pki.Fingerprint(resp.GetPinnedAuthority())))
 }
 
@@ -95,8 +97,9 @@ func (r *Reconciler) diagnose(ctx context.Context, t *declarationState, p record
 	case newCA != "" && allowed:
 		return r.replace(ctx, p, newCA)
 	case newCA != "":
-		return declaration.NewStanding(declaration.ReasonPeerCAChanged, "a cluster with the shared secret and the new CA %s claims to be %s: "+
-			"if it was rebuilt, %s", newCA, t.Peer, records.HowToReplace(t.Peer, pinned))
+		return declaration.NewStanding(declaration.ReasonPeerCAChanged,
+			"a cluster with the shared secret and the new CA %s claims to be %s: "+
+				"if it was rebuilt, %s", newCA, t.Peer, records.HowToReplace(t.Peer, pinned))
 	case !t.unpairedSince.IsZero() && r.h.Now().Sub(t.unpairedSince) > unpairedGrace:
 		r.h.client.HandleRejection(ctx, p, records.ErrLeft)
 		return declaration.NewStanding(declaration.ReasonConnecting,
@@ -105,11 +108,13 @@ func (r *Reconciler) diagnose(ctx context.Context, t *declarationState, p record
 		return declaration.NewStanding(declaration.ReasonPeerUnreachable,
 			"run clustermesh troubleshoot %s: %s", t.Peer, cause)
 	case allowed && err != nil:
-		return declaration.NewStanding(declaration.ReasonPeerCAChanged, "spec.replaceCA admits a new CA once cluster %s proves the secret: %s",
+		return declaration.NewStanding(declaration.ReasonPeerCAChanged,
+			"spec.replaceCA admits a new CA once cluster %s proves the secret: %s",
 			t.Peer, err)
 	}
-	return declaration.NewStanding(declaration.ReasonPeerCAChanged, "cluster %s has a new CA, or the connection is intercepted: "+
-		"if it was rebuilt, %s", t.Peer, records.HowToReplace(t.Peer, pinned))
+	return declaration.NewStanding(declaration.ReasonPeerCAChanged,
+		"cluster %s has a new CA, or the connection is intercepted: "+
+			"if it was rebuilt, %s", t.Peer, records.HowToReplace(t.Peer, pinned))
 }
 
 // carriesTraffic reports whether an agent reaches the peer's pods, gossip and etcd.

@@ -95,7 +95,8 @@ func TestOlderDeclarationIsARestore(t *testing.T) {
 	now := time.Now()
 	m := declaredMark{UID: "b", Created: now, Epoch: "e"}
 	if m.recreated(declaration.Origin{UID: "a", Created: now.Add(-time.Hour), Epoch: "e"}) ||
-		!m.recreated(declaration.Origin{UID: "c", Created: now, Epoch: "e"}) || !m.recreated(declaration.Origin{UID: "c", Created: now}) {
+		!m.recreated(declaration.Origin{UID: "c", Created: now, Epoch: "e"}) ||
+		!m.recreated(declaration.Origin{UID: "c", Created: now}) {
 		t.Error("only a declaration that is not older than the mark was created again")
 	}
 }

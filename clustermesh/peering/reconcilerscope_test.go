@@ -57,9 +57,13 @@ func TestOmittedImportOfADeclarationWidensNothing(t *testing.T) {
 		disconnect    bool
 		reason        string
 	}{
-		"adopts an import of all":    {want: shop, reason: declaration.ReasonConnected},
-		"adopts an import of none":   {earlier: scope.None(), want: scope.None(), reason: declaration.ReasonScopeNotApplied},
-		"inherits an import of none": {earlier: scope.None(), want: scope.None(), disconnect: true, reason: declaration.ReasonScopeNotApplied},
+		"adopts an import of all": {want: shop, reason: declaration.ReasonConnected},
+		"adopts an import of none": {
+			earlier: scope.None(), want: scope.None(), reason: declaration.ReasonScopeNotApplied,
+		},
+		"inherits an import of none": {
+			earlier: scope.None(), want: scope.None(), disconnect: true, reason: declaration.ReasonScopeNotApplied,
+		},
 	} {
 		// Either cluster may be the one that joins.
 		for _, names := range [][2]string{{"east", "west"}, {"west", "east"}} {

@@ -308,16 +308,18 @@ func TestJoinRefuses(t *testing.T) {
 			r.Certificate = sign(east.authority, c.request,
 				pki.PeerUser("north"))
 		}, "not a user of cluster west"},
-		"no certificate":          {func(r *rpc.JoinRequest) { r.Certificate = []byte("x") }, "is invalid"},
-		"no request":              {func(r *rpc.JoinRequest) { r.Request = []byte("x") }, "CSR was rejected"},
-		"a leaf as the authority": {func(r *rpc.JoinRequest) { r.Joiner.Authority = r.Certificate }, "is not a CA certificate"},
-		"another mesh":            {func(r *rpc.JoinRequest) { r.Joiner.Mesh = "prod" }, "of mesh prod"},
-		"no list of IDs":          {func(r *rpc.JoinRequest) { r.UsedIds = nil }, "list of cluster IDs"},
-		"another protocol":        {func(r *rpc.JoinRequest) { r.Joiner.Protocol = 2 }, "update Causeway in west"},
-		"no name":                 {func(r *rpc.JoinRequest) { r.Joiner.Cluster.Name = "../x" }, "DNS label"},
-		"no endpoints":            {func(r *rpc.JoinRequest) { r.Joiner.Endpoints = nil }, "0 endpoints"},
-		"no side":                 {func(r *rpc.JoinRequest) { r.Joiner = nil }, "version 0"},
-		"no token":                {func(r *rpc.JoinRequest) { r.Token = nil }, "unknown token"},
+		"no certificate": {func(r *rpc.JoinRequest) { r.Certificate = []byte("x") }, "is invalid"},
+		"no request":     {func(r *rpc.JoinRequest) { r.Request = []byte("x") }, "CSR was rejected"},
+		"a leaf as the authority": {
+			func(r *rpc.JoinRequest) { r.Joiner.Authority = r.Certificate }, "is not a CA certificate",
+		},
+		"another mesh":     {func(r *rpc.JoinRequest) { r.Joiner.Mesh = "prod" }, "of mesh prod"},
+		"no list of IDs":   {func(r *rpc.JoinRequest) { r.UsedIds = nil }, "list of cluster IDs"},
+		"another protocol": {func(r *rpc.JoinRequest) { r.Joiner.Protocol = 2 }, "update Causeway in west"},
+		"no name":          {func(r *rpc.JoinRequest) { r.Joiner.Cluster.Name = "../x" }, "DNS label"},
+		"no endpoints":     {func(r *rpc.JoinRequest) { r.Joiner.Endpoints = nil }, "0 endpoints"},
+		"no side":          {func(r *rpc.JoinRequest) { r.Joiner = nil }, "version 0"},
+		"no token":         {func(r *rpc.JoinRequest) { r.Token = nil }, "unknown token"},
 	} {
 		req := &rpc.JoinRequest{
 			Token: good.Token, Joiner: c.own.Message(), Certificate: good.Certificate, Request: good.Request,

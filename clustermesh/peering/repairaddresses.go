@@ -129,7 +129,8 @@ func (r readdresser) checkTokenLimits(ctx context.Context) error {
 // mayReaddress reports whether the connect asks for the very connection that a record has.
 func (r readdresser) mayReaddress(p records.Peer) bool {
 	c := r.attempt
-	if p.State != records.Connected || p.Change != nil || records.Replaceable(p, c.local.Now()) || p.PinnedCA() != c.token.Authority {
+	if p.State != records.Connected || p.Change != nil ||
+		records.Replaceable(p, c.local.Now()) || p.PinnedCA() != c.token.Authority {
 		return false
 	}
 
@@ -148,7 +149,8 @@ func (r readdresser) isHealthy(ctx context.Context, p records.Peer) bool {
 		return false
 	}
 	client := c.connector.client
-	return client.Call(ctx, p, func(l *rpc.Link) error { return client.RemoteVerify(ctx, l, false, peercheck.Discard) }) == nil
+	verify := func(l *rpc.Link) error { return client.RemoteVerify(ctx, l, false, peercheck.Discard) }
+	return client.Call(ctx, p, verify) == nil
 }
 
 // learnAddresses updates both clusters' records, and returns this cluster's.

@@ -17,7 +17,8 @@ func samplePeer(t testing.TB) records.Peer {
 	authority := mustGet[*pki.Authority](t)(pki.NewAuthority("west", time.Now()))
 	pair := mustGet[pki.Pair](t)(authority.Issue(pki.Request{User: "peer-east-aaaaaaaa"}, time.Now()))
 	return records.Peer{
-		Cluster: peeringtest.Cluster("west", 2), State: records.Connected, Since: time.Date(2026, 10, 1, 12, 0, 0, 0, time.UTC),
+		Cluster: peeringtest.Cluster("west", 2), State: records.Connected,
+		Since:          time.Date(2026, 10, 1, 12, 0, 0, 0, time.UTC),
 		StoreEndpoints: []string{"https://172.29.2.2:2379"}, Endpoints: []string{"172.29.2.11:7958"},
 		Authority: string(authority.CertPEM()),
 		Cert:      string(pair.Cert), Key: string(pair.Key), User: "peer-west-bbbbbbbb",
@@ -39,7 +40,8 @@ func sampleToken() tokens.Token {
 
 func sampleSide(name string, id identity.ClusterID, peers ...preflight.KnownPeer) preflight.Side {
 	return preflight.Side{
-		Protocol: preflight.Protocol, Mesh: "causeway", Info: peeringtest.Cluster(name, id), Authority: pki.Fingerprint{byte(id)},
+		Protocol: preflight.Protocol, Mesh: "causeway",
+		Info: peeringtest.Cluster(name, id), Authority: pki.Fingerprint{byte(id)},
 		Ring: []byte{byte(id)}, Peers: peers,
 	}
 }

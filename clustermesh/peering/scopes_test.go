@@ -122,7 +122,8 @@ func TestRecordOfAnotherConnectionGrantsNothing(t *testing.T) {
 		record []byte
 		want   bool
 	}{"own": {record, false}, "missing": {nil, true}, "damaged": {record[1:], true}} {
-		if got := (peerstore.ReadFilter{}).Compile("peer-west-aaaaaaaa", [][]byte{c.record, nil}).Provisional; got != c.want {
+		got := (peerstore.ReadFilter{}).Compile("peer-west-aaaaaaaa", [][]byte{c.record, nil}).Provisional
+		if got != c.want {
 			t.Errorf("%s record: provisional is %t", name, got)
 		}
 	}

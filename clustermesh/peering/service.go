@@ -95,7 +95,9 @@ func newService(cfg Config, r role) *Service {
 
 	s := &Service{Config: cfg, role: r}
 	c := &s.Config // callers may still set fields before Run
-	s.network = peernet.New(&c.Env, cfg.Dial, func(ctx context.Context) (*transit.Proxy, error) { return transitProxyOf(ctx, r) })
+	s.network = peernet.New(&c.Env, cfg.Dial, func(ctx context.Context) (*transit.Proxy, error) {
+		return transitProxyOf(ctx, r)
+	})
 	s.network.ProbedRTT = c.probedRTT
 	s.network.DialTransit = r.dialTransit
 	s.auth = &nodelink.Authenticator{
@@ -187,7 +189,8 @@ func (s *Service) CreateToken(ctx context.Context, o tokens.Options) (tokens.Tok
 		o.TTL = tokens.DefaultTTL
 	}
 	if o.TTL < tokens.MinTTL || o.TTL > tokens.MaxTTL {
-		return tokens.Token{}, fmt.Errorf("invalid token TTL %s: must be between %s and %s", o.TTL, tokens.MinTTL, tokens.MaxTTL)
+		return tokens.Token{}, fmt.Errorf("invalid token TTL %s: must be between %s and %s",
+			o.TTL, tokens.MinTTL, tokens.MaxTTL)
 	}
 	if err := s.records.CheckEnforceable(ctx, o.Scope); err != nil {
 		return tokens.Token{}, err

@@ -305,7 +305,8 @@ func (c *pathSwitch) prepare(ctx context.Context, id string, to records.PathChoi
 		return c.peer, err
 	}
 	req := &rpc.PathStepRequest{
-		Step: rpc.PathStepRequest_PREPARE, Id: id, Side: c.own.PathMessage(to), From: string(from), LinkKey: transitKeyOf(key),
+		Step: rpc.PathStepRequest_PREPARE, Id: id, Side: c.own.PathMessage(to),
+		From: string(from), LinkKey: transitKeyOf(key),
 	}
 	return p, c.onLink(ctx, c.peer, func(l *rpc.Link) error {
 		return c.stepAndVerify(ctx, l, req, StagePreflight, func() (records.Peer, error) { return p, nil })

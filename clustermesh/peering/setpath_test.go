@@ -67,7 +67,8 @@ func TestSetPathKeepsTheConnection(t *testing.T) {
 		}
 		before := west.peer("east")
 		for i, path := range []records.PathChoice{
-			records.ChooseTransitTCP, records.ChooseTransitTCP, records.ChooseTransitUDP, records.ChooseTransit, records.ChoosePublic, records.ChooseDirect,
+			records.ChooseTransitTCP, records.ChooseTransitTCP, records.ChooseTransitUDP,
+			records.ChooseTransit, records.ChoosePublic, records.ChooseDirect,
 			records.ChooseTransitTCP, records.ChooseAuto,
 		} {
 			from := [2]*site{east, west}[i%2]
@@ -158,7 +159,9 @@ func TestResponderGuardsItsRecords(t *testing.T) {
 	}
 	prepare := func(as *site) *rpc.PathStepRequest {
 		own := mustGet[preflight.Side](t)(as.paths.ownSide(t.Context()))
-		return &rpc.PathStepRequest{Step: rpc.PathStepRequest_PREPARE, Side: own.PathMessage(records.ChoosePublic), From: "transit"}
+		return &rpc.PathStepRequest{
+			Step: rpc.PathStepRequest_PREPARE, Side: own.PathMessage(records.ChoosePublic), From: "transit",
+		}
 	}
 	wantError(t, send(west.Service, prepare(north)), "another cluster")
 
@@ -241,7 +244,9 @@ func TestInterruptedPathChangeSettles(t *testing.T) {
 		for write := range int64(5) {
 			for _, takesEffect := range []bool{false, true} {
 				from := applied(west, east)
-				to := map[records.PathChoice]records.PathChoice{records.ChooseDirect: records.ChooseTransit, records.ChooseTransit: records.ChooseDirect}[from]
+				to := map[records.PathChoice]records.PathChoice{
+					records.ChooseDirect: records.ChooseTransit, records.ChooseTransit: records.ChooseDirect,
+				}[from]
 				stores[victim].left.Store(write + 1)
 				stores[victim].applied.Store(takesEffect)
 				err := west.setPath(east, to)
@@ -271,7 +276,9 @@ func TestInterruptedPathChangeSettles(t *testing.T) {
 
 func TestPeeringChangesThePath(t *testing.T) {
 	t.Parallel()
-	n, east, west := onEveryPath(t, records.ChooseTransit, func(s *site) { s.Report = func(string) Report { return Report{} } })
+	n, east, west := onEveryPath(t, records.ChooseTransit, func(s *site) {
+		s.Report = func(string) Report { return Report{} }
+	})
 	sides := map[*site]*declaring{}
 	for _, s := range []*site{east, west} {
 		g := n.guard(s)

@@ -137,7 +137,9 @@ func (s *podIPSwitch) plan(ctx context.Context, p records.Peer, steps int) (reco
 	if err := p.CheckAliases(); err != nil {
 		return p, err
 	}
-	plan, err := s.local.addressPlanFor(ctx, preflight.Side{Info: p.Cluster, Store: p.StoreEndpoints, Endpoints: p.Endpoints})
+	plan, err := s.local.addressPlanFor(ctx, preflight.Side{
+		Info: p.Cluster, Store: p.StoreEndpoints, Endpoints: p.Endpoints,
+	})
 	if err == nil {
 		// Connections are no evidence here: those that bypass the mesh reach these very pods.
 		err = s.local.addNodeNetworks(ctx, plan, p.Cluster, false, decisionWait)

@@ -165,7 +165,8 @@ func TestFailedDeletionsAreSaid(t *testing.T) {
 		return func() bool { return len(r.Problems()) == want }
 	}
 	target.until(t, "both are said", said(2))
-	if all := strings.Join(r.Problems().Messages(), "\n"); !strings.Contains(all, "west/node1") || !strings.Contains(all, "busy") {
+	if all := strings.Join(r.Problems().Messages(), "\n"); !strings.Contains(all, "west/node1") ||
+		!strings.Contains(all, "busy") {
 		t.Errorf("the problems are %q", all)
 	}
 	target.fail(func(string) error { return nil })

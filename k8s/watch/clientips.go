@@ -21,7 +21,8 @@ const (
 // keepBalancerAnnotations adds to kept those of all that preservesClientIPs, rangesOf and limitExposure read.
 func keepBalancerAnnotations(all, kept map[string]string) map[string]string {
 	read := []string{
-		awsType, awsTargetType, awsScheme, awsTargetGroups, servicerow.AnnotationType, corev1.AnnotationLoadBalancerSourceRangesKey,
+		awsType, awsTargetType, awsScheme, awsTargetGroups,
+		servicerow.AnnotationType, corev1.AnnotationLoadBalancerSourceRangesKey,
 	}
 	for key, value := range all {
 		if value == "" || (!slices.Contains(read, key) && !servicerow.IsExposureMistake(key)) {

@@ -50,7 +50,9 @@ func (l *localNamespaces) apply(row *lb.Service) bool {
 }
 
 // notGlobal is the Event for a Service that apply has made local.
-var notGlobal = servicerow.Warning{Reason: servicerow.ReasonNotGlobal, Message: "the Service is not global: " + localNamespaceMessage}
+var notGlobal = servicerow.Warning{
+	Reason: servicerow.ReasonNotGlobal, Message: "the Service is not global: " + localNamespaceMessage,
+}
 
 // namespacesChanged applies Namespaces that were written or deleted.
 func (s *Source) namespacesChanged(written []policy.Document, gone []*policy.Document) error {

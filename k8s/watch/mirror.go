@@ -281,7 +281,7 @@ func writeOrder(want map[string]*discoveryv1.EndpointSlice, has map[string]mirro
 	for _, key := range slices.Sorted(maps.Keys(want)) {
 		switch s := want[key]; {
 		case has[key].hash == hashOf(s):
-		case slices.ContainsFunc(s.Endpoints, func(e discoveryv1.Endpoint) bool { return fields.Value(e.Conditions.Ready) }):
+		case slices.ContainsFunc(s.Endpoints, isReadyEndpoint):
 			first = append(first, key)
 		default:
 			last = append(last, key)
@@ -313,3 +313,5 @@ func (m *mirror) write(ctx context.Context, name lb.Name, want *discoveryv1.Endp
 	m.remember(s)
 	return nil
 }
+
+func isReadyEndpoint(e discoveryv1.Endpoint) bool { return fields.Value(e.Conditions.Ready) }

@@ -28,7 +28,8 @@ func wantGuarded(t *testing.T, h *harness) {
 	ctx := t.Context()
 	w := mirrorWriter{controller: guardOf(t, h.Source)}
 	name := lb.Name{Namespace: h.namespace("guarded"), Name: "private"}
-	service, err := h.api.Client.CoreV1().Services(name.Namespace).Create(ctx, plainService(name.Name), metav1.CreateOptions{})
+	service, err := h.api.Client.CoreV1().Services(name.Namespace).
+		Create(ctx, plainService(name.Name), metav1.CreateOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}

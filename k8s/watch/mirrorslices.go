@@ -175,7 +175,8 @@ func hashOf(s *discoveryv1.EndpointSlice) uint64 {
 	}
 	for _, e := range s.Endpoints {
 		c := e.Conditions
-		put("%s %s %s %s %s %s %s", strings.Join(e.Addresses, ","), fields.Value(e.Hostname), c.String(), fields.Value(e.NodeName),
+		put("%s %s %s %s %s %s %s", strings.Join(e.Addresses, ","),
+			fields.Value(e.Hostname), c.String(), fields.Value(e.NodeName),
 			fields.Value(e.Zone), fields.Value(e.TargetRef).Kind, fields.Value(e.TargetRef).Name)
 	}
 	return hash.Sum64()

@@ -384,7 +384,8 @@ func TestMulticluster(t *testing.T) {
 					Name: "shop-a", Labels: map[string]string{discoveryv1.LabelServiceName: s.Name}, AddressType: discoveryv1.AddressTypeIPv4,
 					Ports: []discoveryv1.EndpointPort{{Name: fields.Pointer("http"), Port: fields.Pointer(int32(8080))}},
 					Endpoints: []discoveryv1.Endpoint{{
-						Addresses: []string{"10.1.0.5"}, NodeName: fields.Pointer("node1"), TargetRef: &corev1.ObjectReference{Kind: "Pod", Namespace: name.Namespace, Name: "pod"},
+						Addresses: []string{"10.1.0.5"}, NodeName: fields.Pointer("node1"),
+						TargetRef: &corev1.ObjectReference{Kind: "Pod", Namespace: name.Namespace, Name: "pod"},
 					}},
 				}
 				if _, err := m.api.Client.DiscoveryV1().EndpointSlices(name.Namespace).Create(t.Context(), slice,

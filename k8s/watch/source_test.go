@@ -211,9 +211,12 @@ func TestConnectRefuses(t *testing.T) {
 		cfg  k8s.Config
 		want string
 	}{
-		"no file":      {k8s.Config{Kubeconfig: dir + "/none"}, "no such file"},
-		"not one":      {k8s.Config{Kubeconfig: write("bad", "users: [{user: {token: [hidden]}}]")}, "is not a kubeconfig"},
-		"context":      {k8s.Config{Kubeconfig: write("good", good), Context: "west"}, `context "west" does not exist; it has the contexts east`},
+		"no file": {k8s.Config{Kubeconfig: dir + "/none"}, "no such file"},
+		"not one": {k8s.Config{Kubeconfig: write("bad", "users: [{user: {token: [hidden]}}]")}, "is not a kubeconfig"},
+		"context": {
+			k8s.Config{Kubeconfig: write("good", good), Context: "west"},
+			`context "west" does not exist; it has the contexts east`,
+		},
 		"both":         {k8s.Config{Kubeconfig: dir + "/good", InCluster: true}, "remove one"},
 		"in a cluster": {k8s.Config{InCluster: true}, "set kubeconfig"},
 	} {

@@ -109,7 +109,8 @@ func (p *proxyService) Range(ctx context.Context, req *pb.RangeRequest) (*pb.Ran
 	}
 	from := string(req.Key)
 	end := string(req.RangeEnd)
-	if !strings.HasPrefix(from, kvstore.Prefix) || end <= from || end > protocol.PrefixEnd || req.Revision <= 0 || req.Limit <= 0 {
+	if !strings.HasPrefix(from, kvstore.Prefix) || end <= from ||
+		end > protocol.PrefixEnd || req.Revision <= 0 || req.Limit <= 0 {
 		return nil, status.Errorf(codes.InvalidArgument,
 			"want a range under %s, with a revision and a limit", kvstore.Prefix)
 	}

@@ -114,7 +114,8 @@ func TestSurvivorContinuesAlone(t *testing.T) {
 	m.members[1].kill()
 
 	m.list(last.config.Name, 2)
-	if line, _ := last.stdout.ReadString('\n'); line != "kvstore: most members are lost, so this one restarts to continue alone with its data\n" {
+	line, _ := last.stdout.ReadString('\n')
+	if line != "kvstore: most members are lost, so this one restarts to continue alone with its data\n" {
 		t.Fatalf("the survivor printed %q", line)
 	}
 	last.kill()

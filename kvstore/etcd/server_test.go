@@ -46,7 +46,9 @@ func serverMain(config string) int {
 	}
 	if p.Root.CertFile != "" {
 		cfg.Root = func(members []string) (etcd.Config, error) {
-			return etcd.Config{Endpoints: members, CAFile: p.CAFile, CertFile: p.Root.CertFile, KeyFile: p.Root.KeyFile}, nil
+			return etcd.Config{
+				Endpoints: members, CAFile: p.CAFile, CertFile: p.Root.CertFile, KeyFile: p.Root.KeyFile,
+			}, nil
 		}
 	}
 	if p.RosterFile != "" {
@@ -78,15 +80,30 @@ func TestServerExplainsWhyItCannotStart(t *testing.T) {
 		change func(*server.Config)
 		want   []string
 	}{
-		"port taken":       {func(c *server.Config) { c.ListenClient = running.ListenClient }, []string{running.ListenClient, "in use by another process", "--listen-client"}},
-		"no such address":  {func(c *server.Config) { c.ListenClient = "192.0.2.1:2379" }, []string{"192.0.2.1:2379", "not an address of this machine", "--listen-client"}},
-		"no port":          {func(c *server.Config) { c.ListenClient = "127.0.0.1" }, []string{"127.0.0.1", "--listen-client"}},
-		"data in use":      {func(c *server.Config) { c.DataDir = running.DataDir }, []string{running.DataDir, "in use by another process", "--data-dir"}},
-		"no data dir":      {func(c *server.Config) { c.DataDir = "" }, []string{"--data-dir"}},
-		"no CA":            {func(c *server.Config) { c.CAFile = missing }, []string{missing, "the CA that"}},
-		"no certificate":   {func(c *server.Config) { c.CertFile = missing }, []string{missing, "PEM"}},
-		"key as a CA":      {func(c *server.Config) { c.CAFile = c.KeyFile }, []string{running.KeyFile, "no PEM certificate"}},
-		"foreign key":      {func(c *server.Config) { c.KeyFile = client.KeyFile }, []string{client.KeyFile, "its matching key"}},
+		"port taken": {
+			func(c *server.Config) { c.ListenClient = running.ListenClient },
+			[]string{running.ListenClient, "in use by another process", "--listen-client"},
+		},
+		"no such address": {
+			func(c *server.Config) { c.ListenClient = "192.0.2.1:2379" },
+			[]string{"192.0.2.1:2379", "not an address of this machine", "--listen-client"},
+		},
+		"no port": {
+			func(c *server.Config) { c.ListenClient = "127.0.0.1" }, []string{"127.0.0.1", "--listen-client"},
+		},
+		"data in use": {
+			func(c *server.Config) { c.DataDir = running.DataDir },
+			[]string{running.DataDir, "in use by another process", "--data-dir"},
+		},
+		"no data dir":    {func(c *server.Config) { c.DataDir = "" }, []string{"--data-dir"}},
+		"no CA":          {func(c *server.Config) { c.CAFile = missing }, []string{missing, "the CA that"}},
+		"no certificate": {func(c *server.Config) { c.CertFile = missing }, []string{missing, "PEM"}},
+		"key as a CA": {
+			func(c *server.Config) { c.CAFile = c.KeyFile }, []string{running.KeyFile, "no PEM certificate"},
+		},
+		"foreign key": {
+			func(c *server.Config) { c.KeyFile = client.KeyFile }, []string{client.KeyFile, "its matching key"},
+		},
 		"no key":           {func(c *server.Config) { c.KeyFile = "" }, []string{"key file"}},
 		"unknown loglevel": {func(c *server.Config) { c.LogLevel = "loud" }, []string{"loud", "debug"}},
 	} {

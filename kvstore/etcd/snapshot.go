@@ -243,7 +243,8 @@ func (p *snapshot) add(resp *clientv3.GetResponse) error {
 		if err != nil {
 			return err
 		}
-		c := chunk{end: protocol.PrefixEnd, count: count, data: slices.Clone(s2.Encode(nil, data))} //lint:ignore SA1019 Its successor is another module.
+		//lint:ignore SA1019 Its successor is another module.
+		c := chunk{end: protocol.PrefixEnd, count: count, data: slices.Clone(s2.Encode(nil, data))}
 		p.next = ""
 		if more || n < len(kvs) {
 			c.end = string(kvs[n-1].Key) + "\x00"

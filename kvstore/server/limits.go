@@ -58,7 +58,8 @@ func (l *limits) call(
 	if info.FullMethod != pb.KV_Range_FullMethodName {
 		return nil, methodDenied(c.user, info.FullMethod)
 	}
-	if r, ok := req.(*pb.RangeRequest); !ok || len(r.GetKey()) > protocol.LimitedKey || len(r.GetRangeEnd()) > protocol.LimitedKey {
+	if r, ok := req.(*pb.RangeRequest); !ok || len(r.GetKey()) > protocol.LimitedKey ||
+		len(r.GetRangeEnd()) > protocol.LimitedKey {
 		return nil, keyTooLong()
 	}
 	if err := l.enter(c); err != nil {

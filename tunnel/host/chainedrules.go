@@ -58,7 +58,8 @@ func (c *ChainedRules) chain() chain {
 	if c.Numbered {
 		zero := make([]byte, 4)
 		for _, family := range []byte{unix.NFPROTO_IPV4, unix.NFPROTO_IPV6} {
-			rules = append(rules, slices.Concat(linkIs(expr.CmpOpEq, cmp.Or(c.Tunnel, vxlan.DefaultName)+"\x00"), []expr.Any{
+			isTunnel := linkIs(expr.CmpOpEq, cmp.Or(c.Tunnel, vxlan.DefaultName)+"\x00")
+			rules = append(rules, slices.Concat(isTunnel, []expr.Any{
 				&expr.Ct{Key: expr.CtKeySTATUS, Register: 1},
 				&expr.Bitwise{
 					SourceRegister: 1, DestRegister: 1, Len: 4,

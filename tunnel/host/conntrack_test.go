@@ -197,7 +197,8 @@ func TestInvalidPacketsDoNotRevealPodIPs(t *testing.T) {
 				var sniffer net.PacketConn
 				tunneltest.In(t, s.outside, func() {
 					var err error
-					must(t, errors.Join(sysctl.Set("ipv4/conf/all/rp_filter", "0"), sysctl.Set("ipv4/conf/eth0/rp_filter", "0")))
+					must(t, sysctl.Set("ipv4/conf/all/rp_filter", "0"))
+					must(t, sysctl.Set("ipv4/conf/eth0/rp_filter", "0"))
 					sniffer, err = net.ListenPacket(network, streetOutside[i].String())
 					must(t, err)
 				})

@@ -41,7 +41,10 @@ var (
 )
 
 func newNATTopology(t *testing.T) *natTopology {
-	s := &natTopology{t: t, pod: tunneltest.NewNamespace(t), node: tunneltest.NewNamespace(t), outside: tunneltest.NewNamespace(t), sourcePort: 1234}
+	s := &natTopology{
+		t: t, pod: tunneltest.NewNamespace(t), node: tunneltest.NewNamespace(t),
+		outside: tunneltest.NewNamespace(t), sourcePort: 1234,
+	}
 	ends := func(name, peer string, to netns.NsHandle) {
 		tunneltest.In(t, s.node, func() {
 			must(t, netlink.LinkAdd(&netlink.Veth{

@@ -141,7 +141,8 @@ func connectForwarder(space *namespace.Namespace, ep identity.Endpoint) error {
 		// Without a preferred lifetime, the node avoids it as a source elsewhere.
 		const forever = 1<<32 - 1
 		err = errors.Join(err, netlink.AddrReplace(link, &netlink.Addr{
-			IPNet: rtnl.Host(identity.ForwarderHost6), Flags: unix.IFA_F_NODAD | unix.IFA_F_NOPREFIXROUTE, ValidLft: forever,
+			IPNet: rtnl.Host(identity.ForwarderHost6),
+			Flags: unix.IFA_F_NODAD | unix.IFA_F_NOPREFIXROUTE, ValidLft: forever,
 		}))
 	}
 	for _, a := range ep.Addresses() {
@@ -179,8 +180,10 @@ func routeToNode(ep identity.Endpoint) error {
 		return fmt.Errorf("find interface %s: %w", forwarderExit, err)
 	}
 	err = errors.Join(applySettings(append(quietIPv6(forwarderExit),
-		sysctl.Setting{Path: "ipv4/ip_forward", Value: "1"}, sysctl.Setting{Path: sysctl.Forwarding6, Value: "1"}, sysctl.Setting{Path: "ipv4/conf/all/route_localnet", Value: "1"},
-		sysctl.Setting{Path: "ipv4/conf/all/rp_filter", Value: "0"}, sysctl.Setting{Path: "ipv4/conf/" + forwarderExit + "/rp_filter", Value: "0"},
+		sysctl.Setting{Path: "ipv4/ip_forward", Value: "1"}, sysctl.Setting{Path: sysctl.Forwarding6, Value: "1"},
+		sysctl.Setting{Path: "ipv4/conf/all/route_localnet", Value: "1"},
+		sysctl.Setting{Path: "ipv4/conf/all/rp_filter", Value: "0"},
+		sysctl.Setting{Path: "ipv4/conf/" + forwarderExit + "/rp_filter", Value: "0"},
 		sysctl.Setting{Path: "ipv4/conf/" + ep.Interface + "/rp_filter", Value: "0"},
 		// A segment outside the window would otherwise miss NAT.
 		sysctl.Setting{Path: "netfilter/nf_conntrack_tcp_be_liberal", Value: "1"},
@@ -226,7 +229,10 @@ func releaseLoopback() error {
 // quietIPv6 enables IPv6 on an interface without autoconfiguration.
 func quietIPv6(link string) []sysctl.Setting {
 	conf := "ipv6/conf/" + link + "/"
-	return []sysctl.Setting{{Path: conf + "addr_gen_mode", Value: "1"}, {Path: conf + "accept_ra", Value: "0"}, {Path: conf + "disable_ipv6", Value: "0"}}
+	return []sysctl.Setting{
+		{Path: conf + "addr_gen_mode", Value: "1"}, {Path: conf + "accept_ra", Value: "0"},
+		{Path: conf + "disable_ipv6", Value: "0"},
+	}
 }
 
 func applySettings(all []sysctl.Setting) (err error) {

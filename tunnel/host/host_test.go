@@ -37,7 +37,9 @@ func TestRoutes(t *testing.T) {
 		must(t, err)
 		link, err := netlink.LinkByIndex(device.Index)
 		must(t, err)
-		foreign := netlink.Route{LinkIndex: device.Index, Dst: tunneltest.MustCIDR("10.9.0.0/16"), Scope: netlink.SCOPE_LINK}
+		foreign := netlink.Route{
+			LinkIndex: device.Index, Dst: tunneltest.MustCIDR("10.9.0.0/16"), Scope: netlink.SCOPE_LINK,
+		}
 		must(t, netlink.RouteAdd(&foreign))
 		expect := func(when string, want ...string) {
 			t.Helper()
@@ -121,7 +123,9 @@ func TestRemove(t *testing.T) {
 		must(t, err)
 		for _, ip := range []string{"192.0.2.1", "2001:db8::1"} {
 			// The second rule is foreign.
-			for priority, table := range map[int]int{marks.RulePriority: marks.SlotTable + 1, marks.RulePriority + 1: marks.SlotTable + 1} {
+			for priority, table := range map[int]int{
+				marks.RulePriority: marks.SlotTable + 1, marks.RulePriority + 1: marks.SlotTable + 1,
+			} {
 				rule := netlink.NewRule()
 				rule.Src = rtnl.Host(netip.MustParseAddr(ip))
 				rule.Priority = priority
@@ -130,7 +134,8 @@ func TestRemove(t *testing.T) {
 				must(t, netlink.RuleAdd(rule))
 			}
 			unreachable := netlink.Route{
-				Table: marks.SlotTable + 1, Protocol: marks.RouteProtocol, Type: unix.RTN_UNREACHABLE, Priority: marks.UnreachableMetric,
+				Table: marks.SlotTable + 1, Protocol: marks.RouteProtocol,
+				Type: unix.RTN_UNREACHABLE, Priority: marks.UnreachableMetric,
 				Dst: rtnl.Host(netip.MustParseAddr(ip)),
 			}
 			must(t, netlink.RouteReplace(&unreachable))
@@ -156,7 +161,8 @@ func TestRemove(t *testing.T) {
 			if len(ours) != 0 || len(left) != 1 {
 				t.Errorf("routes left: %v of ours, %v in the table, want none and another's", ours, left)
 			}
-			rules, err := netlink.RuleListFiltered(family, &netlink.Rule{Table: marks.SlotTable + 1}, netlink.RT_FILTER_TABLE)
+			rules, err := netlink.RuleListFiltered(family,
+				&netlink.Rule{Table: marks.SlotTable + 1}, netlink.RT_FILTER_TABLE)
 			must(t, err)
 			if len(rules) != 1 || rules[0].Priority != marks.RulePriority+1 {
 				t.Errorf("rules left: %v, want another's", rules)

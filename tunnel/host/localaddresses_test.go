@@ -21,7 +21,8 @@ func localRoutes(t *testing.T) map[string]string {
 	t.Helper()
 	got := map[string]string{}
 	for _, family := range []int{netlink.FAMILY_V4, netlink.FAMILY_V6} {
-		list, err := netlink.RouteListFiltered(family, &netlink.Route{Table: unix.RT_TABLE_LOCAL, Protocol: marks.OwnProtocol},
+		own := &netlink.Route{Table: unix.RT_TABLE_LOCAL, Protocol: marks.OwnProtocol}
+		list, err := netlink.RouteListFiltered(family, own,
 			netlink.RT_FILTER_TABLE|netlink.RT_FILTER_PROTOCOL)
 		must(t, err)
 		for _, r := range list {

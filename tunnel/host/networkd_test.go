@@ -31,7 +31,9 @@ func ourRouting(t *testing.T) (routes []netlink.Route, rules []netlink.Rule) {
 
 		someRules, err := netlink.RuleList(family)
 		must(t, err)
-		rules = append(rules, slices.DeleteFunc(someRules, func(r netlink.Rule) bool { return !marks.IsOurTable(r.Table) })...)
+		rules = append(rules, slices.DeleteFunc(someRules, func(r netlink.Rule) bool {
+			return !marks.IsOurTable(r.Table)
+		})...)
 	}
 	return routes, rules
 }
@@ -93,7 +95,8 @@ func TestTunnelRoutesSurviveNetworkd(t *testing.T) {
 		must(t, start().Update(t.Context(), testNode(3, 0, "10.3.0.0/24", "fd10:3::/64")))
 		wantSafeFromNetworkd(t, 5, 1)
 		foreign, err := underlay.ForeignRoutes()
-		if err != nil || slices.ContainsFunc(foreign, west.PodCIDRs[0].Overlaps) || !slices.Contains(foreign, netip.PrefixFrom(tunneltest.Self, 16).Masked()) {
+		if err != nil || slices.ContainsFunc(foreign, west.PodCIDRs[0].Overlaps) ||
+			!slices.Contains(foreign, netip.PrefixFrom(tunneltest.Self, 16).Masked()) {
 			t.Errorf("the foreign routes are %v, %v", foreign, err)
 		}
 

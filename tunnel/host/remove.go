@@ -31,7 +31,8 @@ func Remove() error {
 
 	var errs []error
 	for _, link := range links {
-		if alias := link.Attrs().Alias; alias != marks.VXLANAlias && alias != marks.WireGuardAlias && alias != forwarderAlias {
+		alias := link.Attrs().Alias
+		if alias != marks.VXLANAlias && alias != marks.WireGuardAlias && alias != forwarderAlias {
 			continue
 		}
 		if err := netlink.LinkDel(link); err != nil && !errors.Is(err, unix.ENODEV) {

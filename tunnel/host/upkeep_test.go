@@ -108,7 +108,8 @@ func TestUpkeep(t *testing.T) {
 				return false
 			}
 			for to, by := range map[string]string{
-				"10.1.1.7": vxlan.DefaultName, "fd10:1:1::7": vxlan.DefaultName, "10.2.0.7": vxlan.DefaultName, "10.1.0.1": "lo",
+				"10.1.1.7": vxlan.DefaultName, "fd10:1:1::7": vxlan.DefaultName,
+				"10.2.0.7": vxlan.DefaultName, "10.1.0.1": "lo",
 				"fd10:1::1": "lo", "100.64.64.1": "lo",
 			} {
 				if link, _ := routeTo(to); link != by {
@@ -195,7 +196,8 @@ func TestUpkeep(t *testing.T) {
 			must(t, netlink.LinkDel(device()))
 		}
 		waitFor(t, "the other device is named", func() bool {
-			return strings.Contains(strings.Join(n.upkeep.Problems().Messages(), "\n"), "another device (bridge) has its name")
+			return strings.Contains(strings.Join(n.upkeep.Problems().Messages(), "\n"),
+				"another device (bridge) has its name")
 		})
 		must(t, netlink.LinkDel(other))
 		waitFor(t, "the device is back", isWell)

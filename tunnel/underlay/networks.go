@@ -121,7 +121,8 @@ func isTailscale(index int) bool {
 		return false
 	}
 	name := link.Attrs().Name
-	return strings.HasPrefix(name, "tailscale") || (link.Type() == "tuntap" && link.Attrs().Alias != marks.WireGuardAlias && !marks.IsOwnLink(name))
+	return strings.HasPrefix(name, "tailscale") ||
+		(link.Type() == "tuntap" && link.Attrs().Alias != marks.WireGuardAlias && !marks.IsOwnLink(name))
 }
 
 // CiliumRoutes returns those of ForeignRoutes that Cilium has installed for nodes' pod

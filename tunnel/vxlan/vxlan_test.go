@@ -56,7 +56,10 @@ func TestEnsureVXLANLeavesOthersAlone(t *testing.T) {
 		prepare func() error
 		want    string
 	}{
-		"a device of the name": {func() error { return netlink.LinkAdd(&netlink.Bridge{LinkAttrs: tunneltest.Attrs(DefaultName)}) }, "not Causeway's"},
+		"a device of the name": {
+			func() error { return netlink.LinkAdd(&netlink.Bridge{LinkAttrs: tunneltest.Attrs(DefaultName)}) },
+			"not Causeway's",
+		},
 		"a VXLAN device at the port": {func() error {
 			other := &netlink.Vxlan{LinkAttrs: tunneltest.Attrs("other"), FlowBased: true, Port: DefaultPort}
 			if err := netlink.LinkAdd(other); err != nil {
@@ -76,7 +79,8 @@ func TestEnsureVXLANLeavesOthersAlone(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			tunneltest.InNode(t, func() {
 				must(t, c.prepare())
-				if _, err := Ensure(Config{Address: tunneltest.Self}); err == nil || !strings.Contains(err.Error(), c.want) {
+				if _, err := Ensure(Config{Address: tunneltest.Self}); err == nil ||
+					!strings.Contains(err.Error(), c.want) {
 					t.Errorf("error is %v, want one about %q", err, c.want)
 				}
 				if link, err := netlink.LinkByName(DefaultName); err == nil && link.Type() == "vxlan" {

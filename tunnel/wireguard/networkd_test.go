@@ -60,7 +60,9 @@ func ourRouting(t *testing.T) (routes []netlink.Route, rules []netlink.Rule) {
 
 		someRules, err := netlink.RuleList(family)
 		must(t, err)
-		rules = append(rules, slices.DeleteFunc(someRules, func(r netlink.Rule) bool { return !marks.IsOurTable(r.Table) })...)
+		rules = append(rules, slices.DeleteFunc(someRules, func(r netlink.Rule) bool {
+			return !marks.IsOurTable(r.Table)
+		})...)
 	}
 	return routes, rules
 }

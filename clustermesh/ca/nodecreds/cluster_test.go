@@ -156,7 +156,9 @@ func (c *cluster) node(n int) *node {
 	dir := c.t.TempDir()
 	entry := nodeEntry(n)
 	m := Machine{Cluster: "east", Endpoints: []string{c.nodeAPI}, Files: Files(filepath.Join(dir, "credentials")), TokenFile: filepath.Join(dir, "token")}
-	k := &Renewer{Files: m.Files, Cluster: "east", Node: entry.Name, Claims: claimsOf(entry), Issuer: m, Now: c.now, Log: quiet}
+	k := &Renewer{
+		Files: m.Files, Cluster: "east", Node: entry.Name, Claims: claimsOf(entry), Issuer: m, Now: c.now, Log: quiet,
+	}
 	if c.objects != nil {
 		k.Issuer = boundToken{c, entry.Name}
 	}

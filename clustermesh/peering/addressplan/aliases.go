@@ -144,7 +144,8 @@ func (p *Plan) Choose(before records.Peer, now identity.ClusterInfo) (aliases id
 		needsAlias := !a.Local.IsValid() && records.OverlapsAny(a.Real, now.PodCIDRs)
 		// A discovered CIDR is missing only after an etcd restore, and will
 		// return.
-		if (now.ByAddress() || records.OverlapsAny(a.Real, now.Ranges())) && !records.OverlapsAny(a.Local, taken) && !needsAlias {
+		if (now.ByAddress() || records.OverlapsAny(a.Real, now.Ranges())) &&
+			!records.OverlapsAny(a.Local, taken) && !needsAlias {
 			aliases = append(aliases, a)
 			taken = append(taken, a.Local)
 		}
@@ -156,7 +157,8 @@ func (p *Plan) Choose(before records.Peer, now identity.ClusterInfo) (aliases id
 	}
 	for i, whole := range now.Ranges() {
 		for _, part := range identity.SplitRange(whole, slices.Concat(aliased, before.Cluster.Ranges())) {
-			if records.OverlapsAny(part, aliased) || (!always && !records.OverlapsAny(part, taken) && p.obstacle(before, part) == "") {
+			if records.OverlapsAny(part, aliased) ||
+				(!always && !records.OverlapsAny(part, taken) && p.obstacle(before, part) == "") {
 				continue
 			}
 			local, err := p.allocate(now, part, i < len(now.PodCIDRs), slices.Concat(taken, avoided))
@@ -229,7 +231,9 @@ func (p *Plan) Free(like netip.Prefix, taken []netip.Prefix) netip.Prefix {
 // poolExhausted returns the error for a full pool, naming networks outside the mesh
 // that occupy it.
 func (p *Plan) poolExhausted(cluster string, real netip.Prefix) error {
-	pool := slices.DeleteFunc(slices.Clone(p.Pool), func(q netip.Prefix) bool { return q.Addr().Is4() != real.Addr().Is4() })
+	pool := slices.DeleteFunc(slices.Clone(p.Pool), func(q netip.Prefix) bool {
+		return q.Addr().Is4() != real.Addr().Is4()
+	})
 	networks := slices.DeleteFunc(slices.Clone(p.Networks),
 		func(n Network) bool { return !records.OverlapsAny(n.Range, pool) })
 	slices.SortStableFunc(networks, func(a, b Network) int { return cmp.Compare(a.Range.Bits(), b.Range.Bits()) })

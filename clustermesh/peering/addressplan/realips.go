@@ -31,7 +31,8 @@ func realIPsObstacle(a, b identity.ClusterInfo) string {
 				"%v, or podCIDRs in Helm or the agents' configuration", c.Name, helmvalues.Option("pod-cidr", ""))
 		}
 	}
-	if !slices.ContainsFunc(b.KnownPodCIDRs(), func(p netip.Prefix) bool { return !records.OverlapsAny(p, a.KnownPodCIDRs()) }) {
+	apart := func(p netip.Prefix) bool { return !records.OverlapsAny(p, a.KnownPodCIDRs()) }
+	if !slices.ContainsFunc(b.KnownPodCIDRs(), apart) {
 		return fmt.Sprintf("the pod CIDRs of %s %v and %s %v overlap: give their pods separate CIDRs",
 			a.Name, a.KnownPodCIDRs(), b.Name, b.KnownPodCIDRs())
 	}
@@ -158,7 +159,9 @@ func (p *Plan) Assign(peer records.Peer, now identity.ClusterInfo) (a Allocation
 		real.CIDRs, a.Rejected = p.acceptable(now.KnownPodCIDRs(), peer, now, false)
 	}
 	spare, needed := real.Partition(real.Spare, now)
-	real.Spare = slices.DeleteFunc(spare, func(a identity.Alias) bool { return records.OverlapsAny(a.Local, p.Self.Ranges()) })
+	real.Spare = slices.DeleteFunc(spare, func(a identity.Alias) bool {
+		return records.OverlapsAny(a.Local, p.Self.Ranges())
+	})
 	peer.Aliases, a.Real = slices.Concat(peer.Aliases, needed), *real
 	a.Aliases, err = p.Choose(peer, now)
 

@@ -95,7 +95,8 @@ func (s *State) widenedBy(p records.Peer) string {
 		all = append(all, wider)
 	}
 	if records.RelayText(intent.StricterRelay(p.Relay, s.Relay.Value)) != records.RelayText(p.Relay) {
-		all = append(all, fmt.Sprintf("relaying from %s to %s", records.RelayText(s.Relay.Value), records.RelayText(p.Relay)))
+		all = append(all,
+			fmt.Sprintf("relaying from %s to %s", records.RelayText(s.Relay.Value), records.RelayText(p.Relay)))
 	}
 	return strings.Join(all, "; ")
 }

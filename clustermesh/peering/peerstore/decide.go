@@ -106,7 +106,9 @@ func (r *Store) Writes(ca *pki.Authority, from, to State) (ops []kvstore.Op) {
 	connected := (from.Link.Value.State == intent.Active && to.Link.Value.State != intent.Active) || // with a lost record
 		(from.Record != nil && from.Record.State == records.Connected)
 	if connected && (to.Record == nil || to.Record.State == records.Left) {
-		ops = append(ops, kvstore.Op{Kind: kvstore.OpPut, Key: gossipkeys.ExpiryKey, Value: gossipkeys.ExposedExpiry(r.Now())})
+		ops = append(ops, kvstore.Op{
+			Kind: kvstore.OpPut, Key: gossipkeys.ExpiryKey, Value: gossipkeys.ExposedExpiry(r.Now()),
+		})
 	}
 	switch {
 	case SameRecord(from.Record, to.Record):

@@ -17,7 +17,8 @@ func (r *Store) Restore(ctx context.Context, peers []records.Peer) error {
 	for _, p := range peers {
 		err := r.Decide(ctx, p.Name(), func(s *State) error {
 			// A connect that never finished must not take the place of a later one.
-			if s.Record == nil && (p.State != records.Joining || s.Link.Version == 0 || s.Link.Value.Knows(p.Connection())) {
+			if s.Record == nil &&
+				(p.State != records.Joining || s.Link.Version == 0 || s.Link.Value.Knows(p.Connection())) {
 				s.Record = &p
 				// No seal covers these fields, so they must not override a decision.
 				undated := p

@@ -42,12 +42,24 @@ func TestConflicts(t *testing.T) {
 			i.Protocol = 2
 			i.Mesh = "other"
 		}, want: []string{"version 1 of the peering protocol and cluster west version 2: update Causeway in east"}},
-		{name: "protocol of the issuer", change: func(j, i *Side) { j.Protocol = 2 }, want: []string{"update Causeway in west"}},
-		{name: "mesh", change: func(j, i *Side) { i.Mesh = "prod" }, want: []string{"east is of mesh causeway and cluster west of mesh prod"}},
+		{
+			name: "protocol of the issuer", change: func(j, i *Side) { j.Protocol = 2 },
+			want: []string{"update Causeway in west"},
+		},
+		{
+			name: "mesh", change: func(j, i *Side) { i.Mesh = "prod" },
+			want: []string{"east is of mesh causeway and cluster west of mesh prod"},
+		},
 		{name: "itself", change: func(j, i *Side) { *i = *j }, want: []string{"of this very cluster, east"}},
-		{name: "authority", change: func(j, i *Side) { i.Authority = j.Authority }, want: []string{"have the same certificate authority"}},
+		{
+			name: "authority", change: func(j, i *Side) { i.Authority = j.Authority },
+			want: []string{"have the same certificate authority"},
+		},
 		{name: "name", change: func(j, i *Side) { i.Info.Name = "east" }, want: []string{"both clusters are called east"}},
-		{name: "the same ID and CIDRs, which get aliases", change: func(j, i *Side) { j.Info = peeringtest.Cluster("east", 2) }},
+		{
+			name:   "the same ID and CIDRs, which get aliases",
+			change: func(j, i *Side) { j.Info = peeringtest.Cluster("east", 2) },
+		},
 		{name: "all at once", change: func(j, i *Side) {
 			j.Mesh = "x"
 			j.Requires = []string{"a"}
@@ -99,8 +111,9 @@ func TestConflicts(t *testing.T) {
 			want:   []string{"already connected with west since 2026-10-01T12:00:00Z: disconnect first"}},
 		{name: "joining", joiner: sampleSide("east", 1,
 			sampleKnown("west", 2, records.Joining)), want: []string{"is being connected with west since"}},
-		{name: "left there", joiner: sampleSide("east", 1, sampleKnown("west", 2, records.Left)), issuer: sampleSide("west", 2,
-			sampleKnown("east", 1, records.Left))},
+		{name: "left there", joiner: sampleSide("east", 1, sampleKnown("west", 2, records.Left)),
+			issuer: sampleSide("west", 2,
+				sampleKnown("east", 1, records.Left))},
 		{name: "disconnected here only", issuer: sampleSide("west", 2, sampleKnown("east", 1, records.Connected))},
 		{name: "another of this name there", issuer: sampleSide("west", 2, sampleKnown("east", 1, records.Connected)),
 			change: func(j, i *Side) { j.Authority[1] = 1 },
@@ -108,7 +121,10 @@ func TestConflicts(t *testing.T) {
 		{name: "a mesh already", joiner: sampleSide("east", 1, north),
 			want: []string{"east is in a mesh with north already: create the token there, in east, and run connect in west instead"}},
 		{name: "two meshes", joiner: sampleSide("east", 1, north), issuer: sampleSide("west", 2, south), want: []string{"meshes don't merge"}},
-		{name: "the same mesh", joiner: sampleSide("east", 1, north), issuer: sampleSide("west", 2, south), change: func(j, i *Side) { j.Ring = i.Ring }},
+		{
+			name: "the same mesh", joiner: sampleSide("east", 1, north),
+			issuer: sampleSide("west", 2, south), change: func(j, i *Side) { j.Ring = i.Ring },
+		},
 		{name: "known peers", joiner: sampleSide("east", 1, north), issuer: sampleSide("west", 2, north)},
 		{name: "a peer that has left", joiner: sampleSide("east", 1, sampleKnown("north", 2, records.Left))},
 	} {

@@ -104,7 +104,8 @@ func ParseKnown(m *rpc.Known) (k KnownPeer, err error) {
 
 func (s Side) Message() *rpc.Side {
 	m := &rpc.Side{
-		Protocol: s.Protocol, Mesh: s.Mesh, Cluster: ClusterMessage(s.Info), Authority: s.AuthorityPEM, StoreEndpoints: s.Store,
+		Protocol: s.Protocol, Mesh: s.Mesh, Cluster: ClusterMessage(s.Info),
+		Authority: s.AuthorityPEM, StoreEndpoints: s.Store,
 		Endpoints: s.Endpoints, Ring: s.Ring, Requires: s.Requires,
 		Restricted: s.Restricted, Restricts: restrictsPeers, Reachability: s.Exposure.message(),
 		Path: string(s.Path), Leads: s.Leads,

@@ -105,7 +105,8 @@ func (s *Server) startEtcd(t testing.TB) {
 	go func() {
 		done <- server.Serve(ctx, server.Config{
 			DataDir: s.File("etcd"), ListenClient: "127.0.0.1:0",
-			CAFile: s.File("ca.crt"), CertFile: s.File("server.crt"), KeyFile: s.File("server.key"), UnsafeNoFsync: true, LogLevel: "error",
+			CAFile: s.File("ca.crt"), CertFile: s.File("server.crt"),
+			KeyFile: s.File("server.key"), UnsafeNoFsync: true, LogLevel: "error",
 			Ready: func(a net.Addr) { ready <- a },
 		})
 	}()
@@ -124,10 +125,12 @@ func (s *Server) Start(t testing.TB) {
 	s.log = &bytes.Buffer{}
 	s.cmd = exec.Command(s.program, "kube-apiserver",
 		"--bind-address=127.0.0.1", "--secure-port="+s.Address[strings.LastIndex(s.Address, ":")+1:],
-		"--etcd-servers=https://"+s.etcd, "--etcd-cafile="+s.File("ca.crt"), "--etcd-certfile="+s.File("agent.crt"), "--etcd-keyfile="+s.File("agent.key"),
+		"--etcd-servers=https://"+s.etcd, "--etcd-cafile="+s.File("ca.crt"),
+		"--etcd-certfile="+s.File("agent.crt"), "--etcd-keyfile="+s.File("agent.key"),
 		"--tls-cert-file="+s.File("server.crt"), "--tls-private-key-file="+s.File("server.key"),
 		"--token-auth-file="+s.File("tokens.csv"), "--authorization-mode=RBAC",
-		"--service-account-issuer=https://kubernetes.default.svc", "--service-account-key-file="+s.File("server.crt"), "--service-account-signing-key-file="+s.File("server.key"),
+		"--service-account-issuer=https://kubernetes.default.svc", "--service-account-key-file="+s.File("server.crt"),
+		"--service-account-signing-key-file="+s.File("server.key"),
 		"--service-cluster-ip-range=10.96.0.0/16,fd00:96::/108", "--endpoint-reconciler-type=none", "--disable-admission-plugins=ServiceAccount",
 		// Before 1.36, API servers accept malformed CIDRs, and upgraded clusters still have them.
 		"--feature-gates=StrictIPCIDRValidation=false",

@@ -17,9 +17,18 @@ func TestStatusFor(t *testing.T) {
 		want, problem string
 	}{
 		{missing, &missing, "Ready=False/SecretMissing Accepted=False/SecretMissing Connected=False/SecretMissing ", ""},
-		{declaration.Standing{Reason: declaration.ReasonConflict, Message: "ID"}, nil, "Ready=False/Conflict Accepted=True/Accepted Connected=False/Conflict ", "ID"},
-		{declaration.Standing{Reason: declaration.ReasonConnected, PeerID: 2}, &missing, "Ready=True/Connected Accepted=False/SecretMissing Connected=True/Connected ", ""},
-		{declaration.Standing{Reason: declaration.ReasonPeerUnreachable, PeerID: 2}, nil, "Ready=False/PeerUnreachable Accepted=True/Accepted Connected=True/Connected ", ""},
+		{
+			declaration.Standing{Reason: declaration.ReasonConflict, Message: "ID"}, nil,
+			"Ready=False/Conflict Accepted=True/Accepted Connected=False/Conflict ", "ID",
+		},
+		{
+			declaration.Standing{Reason: declaration.ReasonConnected, PeerID: 2}, &missing,
+			"Ready=True/Connected Accepted=False/SecretMissing Connected=True/Connected ", "",
+		},
+		{
+			declaration.Standing{Reason: declaration.ReasonPeerUnreachable, PeerID: 2}, nil,
+			"Ready=False/PeerUnreachable Accepted=True/Accepted Connected=True/Connected ", "",
+		},
 	} {
 		p.Generation++
 		p.Status = p.StatusFor(c.standing, c.invalid)

@@ -72,7 +72,8 @@ func Agree(joiner, issuer Space) (joinerID, issuerID identity.ClusterID, err err
 // Parse returns the IDs of the joiner that sent the message.
 func Parse(m *rpc.UsedIDs, joiner identity.ClusterInfo) (Space, error) {
 	s := Space{Name: joiner.Name, Own: []identity.ClusterID{joiner.ID}}
-	if all := slices.Concat(m.GetAliases(), m.GetPeers()); m == nil || len(all) > 2*records.MaxPeers || slices.Contains(all, 0) {
+	all := slices.Concat(m.GetAliases(), m.GetPeers())
+	if m == nil || len(all) > 2*records.MaxPeers || slices.Contains(all, 0) {
 		return s, errors.New("the list of cluster IDs in use is invalid")
 	}
 	for _, id := range m.GetAliases() {

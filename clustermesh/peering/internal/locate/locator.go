@@ -133,7 +133,8 @@ func (l *Locator) updateEndpoints(ctx context.Context, p *records.Peer, advertis
 // preferences for its own transit nodes, and need no probes.
 func (l *Locator) updateTransit(ctx context.Context, p *records.Peer, advertised *rpc.LocateResponse) {
 	p.StoreEndpoints = withNew(p.StoreEndpoints, advertised.GetStoreEndpoints())
-	if len(hostport.Except(p.Endpoints, advertised.GetEndpoints())) == len(p.Endpoints) { // each agent lists different nodes
+	// Each agent lists different nodes.
+	if len(hostport.Except(p.Endpoints, advertised.GetEndpoints())) == len(p.Endpoints) {
 		p.Endpoints = advertised.GetEndpoints()
 	}
 	// A new load balancer may not work yet, so keep old addresses while they

@@ -100,7 +100,8 @@ func (p Probe) Step(
 
 func (p Probe) finish(name string, r endpointcheck.Result) error {
 	c := peercheck.Check{
-		Name: name, From: p.from, To: p.to, Target: p.endpoint + "/tcp", Outcome: peercheck.OK, Detail: r.Detail, Took: r.Took,
+		Name: name, From: p.from, To: p.to, Target: p.endpoint + "/tcp",
+		Outcome: peercheck.OK, Detail: r.Detail, Took: r.Took,
 	}
 	if r.Err != nil {
 		c.Outcome, c.Detail, c.Cause = peercheck.Failed, nodelink.Sanitize(r.Err.Error()), causeOf(name, r)
@@ -114,7 +115,9 @@ func (p Probe) finish(name string, r endpointcheck.Result) error {
 
 func (p Probe) skip(names ...string) {
 	for _, name := range names {
-		p.report(peercheck.Check{Name: name, From: p.from, To: p.to, Target: p.endpoint + "/tcp", Outcome: peercheck.Skipped})
+		p.report(peercheck.Check{
+			Name: name, From: p.from, To: p.to, Target: p.endpoint + "/tcp", Outcome: peercheck.Skipped,
+		})
 	}
 }
 
