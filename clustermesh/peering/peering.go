@@ -8,8 +8,15 @@
 // a [Holder] has the key. An agent then passes the API's connections through to
 // it, and serves only node-local requests. The transport is in package nodelink.
 //
-// The data and the rules are in the packages below this one. Package records defines a
-// peer's record, and package peerstore writes it.
+// Each operation has the files that begin with its name: connect, disconnect, merge,
+// introduce, setpath, and key for the gossip keys. A connect also uses findpath.go and
+// aliases.go, and joinserver.go is the issuer's side of it. The files that begin with
+// reconciler connect the peers that a Peering resource declares, after the handshake in
+// pairing.go. Those that begin with decisions keep scopes and disconnects through a loss
+// of etcd. revokenode.go replaces the credentials that a revoked node had.
+//
+// The data, the rules and the parts that need no Service are in the packages below this
+// one. Package records defines a peer's record, and package peerstore writes it.
 package peering
 
 import (

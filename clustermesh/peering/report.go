@@ -12,30 +12,6 @@ import (
 	"causeway/internal/wait/rtt"
 )
 
-// parseReport bounds a peer's values. JSON cannot encode NaN or every year, so
-// either would fail the whole status.
-func parseReport(cluster string, r *rpc.ReportResponse) Report {
-	report := Report{
-		Node: identity.NodeName{Cluster: cluster, Node: nodelink.Sanitize(r.GetNode())},
-		RTT:  max(0, time.Duration(r.GetRtt())), Last: max(0, time.Duration(r.GetLast())),
-		MTU: int(min(1<<16, max(0, r.GetMtu()))), State: records.State(nodelink.Sanitize(r.GetState())),
-	}
-	for _, key := range r.GetGossipKeys()[:min(len(r.GetGossipKeys()), gossipkeys.MaxKeys)] {
-		report.GossipKeys = append(report.GossipKeys, nodelink.Sanitize(key))
-	}
-	for _, problem := range r.GetProblems()[:min(len(r.GetProblems()), 16)] {
-		report.Problems = append(report.Problems, nodelink.Sanitize(problem))
-	}
-	report.Code = nodelink.Sanitize(r.GetCode())
-	if at := time.UnixMilli(r.GetAt()).UTC(); 0 < at.Year() && at.Year() < 3000 {
-		report.At = at
-	}
-	if loss := r.GetLoss(); loss > 0 {
-		report.Loss = min(100, loss)
-	}
-	return report
-}
-
 // Report is an agent's view of a peer connection, sent to the peer for display.
 type Report struct {
 	At time.Time // by the reporting node's clock
@@ -78,4 +54,28 @@ func (s *Service) Ask(ctx context.Context, peer records.Peer) (report Report, er
 		return nil
 	})
 	return report, err
+}
+
+// parseReport bounds a peer's values. JSON cannot encode NaN or every year, so
+// either would fail the whole status.
+func parseReport(cluster string, r *rpc.ReportResponse) Report {
+	report := Report{
+		Node: identity.NodeName{Cluster: cluster, Node: nodelink.Sanitize(r.GetNode())},
+		RTT:  max(0, time.Duration(r.GetRtt())), Last: max(0, time.Duration(r.GetLast())),
+		MTU: int(min(1<<16, max(0, r.GetMtu()))), State: records.State(nodelink.Sanitize(r.GetState())),
+	}
+	for _, key := range r.GetGossipKeys()[:min(len(r.GetGossipKeys()), gossipkeys.MaxKeys)] {
+		report.GossipKeys = append(report.GossipKeys, nodelink.Sanitize(key))
+	}
+	for _, problem := range r.GetProblems()[:min(len(r.GetProblems()), 16)] {
+		report.Problems = append(report.Problems, nodelink.Sanitize(problem))
+	}
+	report.Code = nodelink.Sanitize(r.GetCode())
+	if at := time.UnixMilli(r.GetAt()).UTC(); 0 < at.Year() && at.Year() < 3000 {
+		report.At = at
+	}
+	if loss := r.GetLoss(); loss > 0 {
+		report.Loss = min(100, loss)
+	}
+	return report
 }

@@ -22,7 +22,7 @@ const Key = kvstore.PrivatePrefix + "connecting"
 // releaseTimeout limits a release, which may run after the operation's context has ended.
 const releaseTimeout = 3 * time.Second
 
-// Owner is the value at connectingKey.
+// Owner is the value at Key.
 type Owner struct {
 	Node string    `json:"node"`
 	At   time.Time `json:"at"`

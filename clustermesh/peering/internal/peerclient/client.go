@@ -76,6 +76,7 @@ func (c *Client) Call(ctx context.Context, p records.Peer, send func(*rpc.Link) 
 	return c.CallAt(ctx, p, c.DialerOf(p, ServiceAPI), c.EndpointsOf(p), send)
 }
 
+// CallAt is like Call, with another dialer and other endpoints than the record's.
 func (c *Client) CallAt(
 	ctx context.Context, p records.Peer, dial peernet.DialFunc, endpoints []string, send func(*rpc.Link) error,
 ) error {
@@ -97,7 +98,7 @@ func (c *Client) CallAt(
 	return rpc.FromPeer(p.Name(), send(l))
 }
 
-// Request is like call, but also acts on a response that the peer has disconnected
+// Request is like Call, but also acts on a response that the peer has disconnected
 // this cluster.
 func (c *Client) Request(ctx context.Context, p records.Peer, send func(*rpc.Link) error) error {
 	err := c.Call(ctx, p, send)
@@ -105,7 +106,7 @@ func (c *Client) Request(ctx context.Context, p records.Peer, send func(*rpc.Lin
 	return err
 }
 
-// RequestNode is like request, for a request that any of the peer's agents can answer.
+// RequestNode is like Request, for a request that any of the peer's agents can answer.
 // If the peer has node credentials, the request goes directly to an agent, so
 // that it does not depend on the peer's CA holder. Only the holder is trusted
 // to report a disconnect.
@@ -233,6 +234,7 @@ func (c *Client) DialFlows(ctx context.Context, p records.Peer, options ...grpc.
 	return l.Conn, nil
 }
 
+// ReadCluster reads a peer's description from that peer's etcd.
 func (c *Client) ReadCluster(ctx context.Context, p records.Peer) (info identity.ClusterInfo, err error) {
 	pin, err := PinOf(p)
 	if err != nil {

@@ -26,7 +26,7 @@ const (
 	// attemptTimeout limits a renewal at a nearby peer, and lookupTimeout a read of its record.
 	attemptTimeout = 10 * time.Second
 	lookupTimeout  = 3 * time.Second
-	// interval is the interval between checks for due certificates, which
+	// interval is the time between checks for due certificates, which
 	// then have a month left. Up to the same again is added as jitter, so that
 	// a cluster's nodes do not all renew at once.
 	interval = time.Hour
@@ -145,7 +145,7 @@ func (s *Scheduler) Recheck(ctx context.Context, now time.Time) {
 			if cert, gone := s.certFor(lookup, name); gone || (cert != "" && f.cert != "" && cert != f.cert) {
 				s.record(name, f, nil)
 			} else if now.After(f.retryAt) {
-				_ = s.attempt(ctx, name, f) // problems reports the error
+				_ = s.attempt(ctx, name, f) // Problems reports the error
 			}
 		})
 	}
