@@ -27,7 +27,7 @@ func TestRunTestPod(t *testing.T) {
 		fails, created, interrupt             bool
 		timeout                               time.Duration
 	}{
-		"it starts":    {nodes: tainted + "," + plain, status: ran, want: "started on node n1}", created: true},
+		"it starts":    {nodes: tainted + "," + plain, status: ran, want: "ready started on node n1", created: true},
 		"only taints":  {nodes: tainted, status: ran, want: "such as dedicated:NoSchedule", created: true},
 		"no kubelet":   {nodes: "{metadata: {name: n1}}", want: "not tested: no node has a ready agent"},
 		"over a quota": {nodes: plain, rejection: "{apiVersion: v1, kind: Status, status: Failure, message: exceeded quota}", want: "not tested: exceeded quota"},

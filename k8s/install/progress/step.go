@@ -20,7 +20,7 @@ type Step struct {
 	Did    string `json:"did"`
 	// Text holds optional details.
 	Text string `json:"text,omitempty"`
-	// Warns is true if Text is a warning.
+	// Warns is true if Text is a warning, although Did is another outcome.
 	Warns bool `json:"-"`
 }
 

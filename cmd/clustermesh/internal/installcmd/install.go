@@ -331,7 +331,7 @@ func (ins installer) reportSteps(f render.Format, dry bool) func(progress.Step) 
 
 		line := fmt.Sprintf("%s  %s%s\n", p.Paint(color, render.Pad(did, width)), render.Printable(s.Object), text)
 		p.Printf("%s", line)
-		if s.Warns {
+		if s.Warns || s.Did == progress.Warning {
 			ins.CopyWarning(line)
 		}
 	}

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/spf13/cobra"
+
 	"causeway/cmd/clustermesh/internal/clitest"
 	"causeway/internal/cilium"
 	"causeway/k8s/install"
@@ -124,7 +126,7 @@ func TestMeshMigrationShowsOnlyWarningsUnlessACommandFails(t *testing.T) {
 			return failure
 		}
 
-		c := &meshCluster{m: &meshMigration{e: e, execute: run}, context: "east"}
+		c := &meshCluster{m: &meshMigration{e: e, cmd: new(cobra.Command), execute: run}, context: "east"}
 		err := c.execute(t.Context(), []string{"install"})
 		if !errors.Is(err, failure) || stderr.String() != want || out.Len() > 0 {
 			t.Errorf("got %v, %q and %q on stdout, want %q", err, &stderr, &out, want)
