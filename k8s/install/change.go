@@ -18,11 +18,11 @@ import (
 
 // The CLI and the chart's setup Job change an installation in the same steps:
 //
-//	CheckVersion  rejects an installation that is too old to change
-//	Plan          completes the options from the cluster
-//	CheckCluster  runs the preflight checks, which the user may skip
-//	admit         runs the checks that cannot be skipped
-//	Prepare       of package etcdstore does for etcd what applying the objects cannot
+//	CheckVersion       rejects an installation that is too old to change
+//	Plan               completes the options from the cluster
+//	CheckCluster       runs the preflight checks, which the user may skip
+//	admit              runs the checks that cannot be skipped
+//	etcdstore.Prepare  does for etcd what applying the objects cannot
 //
 // Only the last one modifies the cluster. [Cluster.Install] or Helm then applies
 // the objects. In each step, has is nil for a new installation.

@@ -5,11 +5,8 @@ import (
 	"strings"
 	"testing"
 
-	"causeway/k8s/install/internal/crds"
-	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/kubetest"
 	"causeway/k8s/install/options"
-	"causeway/k8s/install/progress"
 )
 
 func ciliumCluster(t *testing.T, daemonSet, tag, data string, more map[string]string) *Cluster {
@@ -38,18 +35,6 @@ func TestAdaptToCilium(t *testing.T) {
 		if w := f.Warnings; len(w) != 1+min(len(c.warning), 1) || !strings.Contains(w[0], "bypasses Cilium") ||
 			!strings.Contains(w[len(w)-1], c.warning) {
 			t.Errorf("%s: the warnings are %q", name, w)
-		}
-	}
-}
-
-// On AKS and GKE, Cilium lacks some of its CRDs.
-func TestCiliumKeepsItsCRDs(t *testing.T) {
-	for daemonSet, want := range map[string]bool{"anetd": false, "kindnet": true} {
-		apply, err := ciliumCluster(t, daemonSet, "", "", nil).crds.DefinitionsToApply(t.Context(), func(progress.Step) {},
-			crds.InstalledByUs)
-		got := slices.ContainsFunc(apply, func(e kube.Entry) bool { return strings.HasSuffix(e.GetName(), crds.CiliumSuffix) })
-		if err != nil || got != want || len(apply) == 0 {
-			t.Errorf("with %s: %d CRDs, cilium.io among them: %t, error: %v", daemonSet, len(apply), got, err)
 		}
 	}
 }

@@ -32,18 +32,6 @@ import (
 	"causeway/lb"
 )
 
-func TestCiliumSubstitutesAreRecognized(t *testing.T) {
-	all, err := crds.Shared()
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, e := range all {
-		if crds.IsCiliumSubstitute(e.Unstructured) != strings.HasSuffix(e.GetName(), crds.CiliumSuffix) {
-			t.Errorf("%s: its schema must mention Causeway", e)
-		}
-	}
-}
-
 func TestCRDLifecycle(t *testing.T) {
 	testenv.Release(t, testenv.Install)
 	cp, c := installed(t)

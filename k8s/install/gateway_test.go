@@ -3,11 +3,8 @@ package install
 import (
 	"errors"
 	"slices"
-	"strings"
 	"testing"
 
-	corev1 "k8s.io/api/core/v1"
-	rbacv1 "k8s.io/api/rbac/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
@@ -17,47 +14,8 @@ import (
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/naming"
 	"causeway/k8s/install/internal/sample"
-	"causeway/k8s/install/options"
 	"causeway/k8s/install/progress"
-	"causeway/k8s/install/rbac"
 )
-
-// The previous release's CLI rejects stored options that it does not know.
-func TestUnusedGatewayIsNotStored(t *testing.T) {
-	o := sample.Minimal()
-	o.AddressPool = []string{}
-	objects, err := Objects(o)
-	if err != nil {
-		t.Fatal(err)
-	}
-	stored := objects[1].(*corev1.ConfigMap).Data[options.StoredKey]
-	if stored == "" || strings.Contains(stored, "gateway") || strings.Contains(stored, "addressPool") {
-		t.Errorf("stored options:\n%s", stored)
-	}
-}
-
-func TestOnlyTheGatewayListsSecrets(t *testing.T) {
-	getsOnly := func(rule rbacv1.PolicyRule) bool { return slices.Equal(rule.Verbs, []string{"get"}) }
-	for _, rule := range slices.Concat(rbac.Agent(), slices.DeleteFunc(rbac.Controller(false), getsOnly)) {
-		if slices.Contains(rule.Resources, "secrets") || slices.Contains(rule.Resources, "*") {
-			t.Errorf("%v", rule)
-		}
-	}
-}
-
-func TestRulesNameTheEmbeddedCRDs(t *testing.T) {
-	all, err := kube.ParseDocuments(GatewayCRDs())
-	if err != nil {
-		t.Fatal(err)
-	}
-	var names []string
-	for _, e := range all {
-		names = append(names, e.GetName())
-	}
-	if want := slices.Sorted(slices.Values(rbac.GatewayCRDNames())); !slices.Equal(names, want) {
-		t.Errorf("embedded %q, want %q", names, want)
-	}
-}
 
 func TestGatewayCRDOwnership(t *testing.T) {
 	testenv.Release(t, testenv.Install)

@@ -153,7 +153,7 @@ func (c *Cluster) imageVersion(ctx context.Context, o options.Options) (string, 
 	return match[1], nil
 }
 
-// outputOf waits until a pod has podstatus.Succeeded, and returns its log.
+// outputOf waits until a pod has succeeded, and returns its log.
 func (c *Cluster) outputOf(ctx context.Context, namespace, name string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, podDeadline)
 	defer cancel()

@@ -4,12 +4,8 @@ import (
 	"strings"
 	"testing"
 
-	corev1 "k8s.io/api/core/v1"
-
 	"causeway/k8s/install/internal/chart"
 	"causeway/k8s/install/internal/jsontree"
-	"causeway/k8s/install/internal/kubetest"
-	"causeway/k8s/install/internal/podstatus"
 	"causeway/k8s/install/internal/sample"
 )
 
@@ -47,12 +43,5 @@ func TestNodesNeverPullTheDefaultImage(t *testing.T) {
 				t.Errorf("%s, %s: %d of %d containers never pull, want %d", image, name, got, containers, want)
 			}
 		}
-	}
-}
-
-func TestMissingDefaultImageNamesTheFlag(t *testing.T) {
-	pods := kubetest.Decoded[[]corev1.Pod](t, `[{status: {containerStatuses: [{state: {waiting: {reason: ErrImageNeverPull}}}]}}]`)
-	if got := podstatus.Reasons(pods, nil); !strings.Contains(got, "--image") {
-		t.Errorf("got %q, want a reason that names --image", got)
 	}
 }

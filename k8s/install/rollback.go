@@ -107,10 +107,13 @@ func (c *Cluster) FinishRollback(ctx context.Context, o options.Options, report 
 	}
 
 	for _, k := range kinds.All.Where(func(k kinds.Kind) bool { return k.Owned() && version.After(k.Since, version.Previous) }) {
-		for _, crd := range c.uninstaller.KeepUsed(ctx, []kube.Entry{crds.OfKind(k)}, kube.OfKind(k.APIVersion(), k.Name), func(s progress.Step) {
+		reportKept := func(s progress.Step) {
 			s.Text = "it has objects, which nothing enforces"
 			report(s)
-		}) {
+		}
+
+		unused := c.uninstaller.KeepUsed(ctx, []kube.Entry{crds.OfKind(k)}, kube.OfKind(k.APIVersion(), k.Name), reportKept)
+		for _, crd := range unused {
 			if err := c.api.Delete(ctx, crd, report); err != nil {
 				return err
 			}

@@ -115,7 +115,6 @@ func Client(t *testing.T, objects map[string]string) *kube.Client {
 	return api
 }
 
-// restrictedCluster has a Service, a mesh route for it, and a RoutePolicy.
 // RestrictedService returns the Service shop/pay and its HTTPRoute, and a RoutePolicy with these
 // fields for the one whose kind is target.
 func RestrictedService(target, fields string) map[string]string {

@@ -5,6 +5,8 @@ import (
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
+
+	"causeway/k8s/install/internal/kubetest"
 )
 
 func TestReasons(t *testing.T) {
@@ -61,5 +63,12 @@ func TestReasonNamesAMissingNodeIP(t *testing.T) {
 		if got := Reason(&pod, ""); strings.Contains(got, "--node-ip") != want {
 			t.Errorf("host IP %q: %s", ip, got)
 		}
+	}
+}
+
+func TestMissingDefaultImageNamesTheFlag(t *testing.T) {
+	pods := kubetest.Decoded[[]corev1.Pod](t, `[{status: {containerStatuses: [{state: {waiting: {reason: ErrImageNeverPull}}}]}}]`)
+	if got := Reasons(pods, nil); !strings.Contains(got, "--image") {
+		t.Errorf("got %q, want a reason that names --image", got)
 	}
 }

@@ -69,7 +69,9 @@ func (u Uninstaller) uninstallController(ctx context.Context, o options.Options,
 
 // releaseServices deletes the selected Services that are generated, and takes the pool's addresses
 // from the others. It does not wait for a cloud's load balancers to be deleted.
-func releaseServices(ctx context.Context, api *kube.Client, selects func(*corev1.Service) bool, report func(progress.Step)) error {
+func releaseServices(
+	ctx context.Context, api *kube.Client, selects func(*corev1.Service) bool, report func(progress.Step),
+) error {
 	return retry.RetryOnConflict(retry.DefaultBackoff, func() error {
 		services, err := kube.List[corev1.Service](ctx, api, metav1.NamespaceAll, metav1.ListOptions{})
 		if err != nil {

@@ -14,7 +14,9 @@ import (
 
 // KeepUsed removes the CRD of a kind from the objects to delete, unless it is known
 // to have no objects.
-func (u Uninstaller) KeepUsed(ctx context.Context, remove []kube.Entry, kind kube.Entry, report func(progress.Step)) []kube.Entry {
+func (u Uninstaller) KeepUsed(
+	ctx context.Context, remove []kube.Entry, kind kube.Entry, report func(progress.Step),
+) []kube.Entry {
 	list, err := u.api.Resource(kind).List(ctx, metav1.ListOptions{Limit: 1})
 	if apierrors.IsNotFound(err) || (err == nil && len(list.Items) == 0) {
 		return remove
