@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"net"
 	"net/netip"
 	"slices"
 	"sync"
@@ -15,9 +16,12 @@ import (
 	"causeway/clustermesh/gossip"
 	"causeway/clustermesh/internal/nodelink"
 	"causeway/clustermesh/peering/addressplan"
+	"causeway/clustermesh/peering/internal/egress"
 	"causeway/clustermesh/peering/internal/hostport"
 	"causeway/clustermesh/peering/internal/peernet"
 	"causeway/clustermesh/peering/internal/rpc"
+	"causeway/clustermesh/peering/internal/storehosts"
+	"causeway/clustermesh/peering/nodepoll"
 	"causeway/clustermesh/peering/peercheck"
 	"causeway/clustermesh/peering/preflight"
 	"causeway/clustermesh/peering/records"
@@ -124,16 +128,21 @@ type agentClient struct {
 	auth      *nodelink.Authenticator
 	network   *peernet.Network
 	holders   *holderDirectory
-	nodes     *nodePoller
+	nodes     *nodepoll.Poller
 	directory agentDirectory
-	stores    storeHosts
+	stores    *storehosts.Checker
 }
 
 func newAgentClient(s *Service, cfg HolderConfig) *agentClient {
+	stores := &storehosts.Checker{CA: cfg.Authority.Cert, Etcd: cfg.Etcd, Dial: cfg.Dial, Now: s.Now}
+	if stores.Dial == nil {
+		stores.Dial = s.network.DialTCP
+	}
+
 	return &agentClient{
 		Config: &s.Config, cfg: cfg, keys: s.role, auth: s.auth, network: s.network, holders: s.holders,
 		nodes:     s.nodes,
-		directory: agentDirectory{cluster: cfg.Self.Cluster}, stores: storeHosts{cfg: cfg, network: s.network},
+		directory: agentDirectory{cluster: cfg.Self.Cluster}, stores: stores,
 	}
 }
 
@@ -141,7 +150,7 @@ func newAgentClient(s *Service, cfg HolderConfig) *agentClient {
 // record have been replaced. A wrong address fails the TLS handshake.
 func (c *agentClient) learnPeer(ctx context.Context, cluster string) {
 	var known []string
-	if c.call(ctx, methodKnown, cluster, rpc.Into(&known)) != nil {
+	if c.call(ctx, rpc.MethodKnown, cluster, rpc.Into(&known)) != nil {
 		return
 	}
 	c.directory.mu.Lock()
@@ -192,17 +201,17 @@ func (c *agentClient) lookupNode(name identity.NodeName) (identity.Node, bool) {
 }
 
 func (c *agentClient) report(ctx context.Context, peer string) (r Report, err error) {
-	err = c.call(ctx, methodReport, peer, rpc.Into(&r))
+	err = c.call(ctx, rpc.MethodReport, peer, rpc.Into(&r))
 	return r, err
 }
 
 func (c *agentClient) answerPolicy(ctx context.Context, peer string, question []byte) (answer []byte, err error) {
-	err = c.call(ctx, methodPolicy, policyCall{peer, question}, rpc.Into(&answer))
+	err = c.call(ctx, rpc.MethodPolicy, policyCall{peer, question}, rpc.Into(&answer))
 	return answer, err
 }
 
 func (c *agentClient) awaitRing(ctx context.Context, keys [][]byte) error {
-	return c.call(ctx, methodRingApplied, keys, nil)
+	return c.call(ctx, rpc.MethodRingApplied, keys, nil)
 }
 
 func (*agentClient) logLocation() string {
@@ -217,12 +226,12 @@ func (c *agentClient) verify(ctx context.Context, p records.Peer, wait bool, rep
 	if deadline, ok := ctx.Deadline(); ok {
 		timeout = time.Until(deadline) - verifyMargin
 	}
-	return c.call(ctx, methodVerify, verifyCall{p, wait, timeout}, rpc.Each(report))
+	return c.call(ctx, rpc.MethodVerify, verifyCall{p, wait, timeout}, rpc.Each(report))
 }
 
 // forgotten succeeds without agents, because a disconnect needs only etcd.
 func (c *agentClient) forgotten(ctx context.Context, cluster string) error {
-	if err := c.call(ctx, methodForgotten, cluster, nil); !errors.Is(err, errNoAgent) {
+	if err := c.call(ctx, rpc.MethodForgotten, cluster, nil); !errors.Is(err, errNoAgent) {
 		return err
 	}
 	return nil
@@ -239,7 +248,7 @@ func (c *agentClient) describe(ctx context.Context) (*localCluster, error) {
 func (c *agentClient) description(ctx context.Context) (d Description, err error) {
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
-	if err := c.call(ctx, methodDescribe, nil, rpc.Into(&d)); err != nil {
+	if err := c.call(ctx, rpc.MethodDescribe, nil, rpc.Into(&d)); err != nil {
 		return d, err
 	}
 	if d.Cluster.Name != c.Self.Cluster {
@@ -250,26 +259,31 @@ func (c *agentClient) description(ctx context.Context) (d Description, err error
 
 func (c *agentClient) describedBy(ctx context.Context, d Description) *localCluster {
 	s := *c.Config
-	s.Mesh, s.Aliases, s.Requires, s.StoreEndpoints = d.Mesh, addressplan.ReceivedPool(d.Aliases), d.Requires, d.StoreEndpoints
+	s.Mesh = d.Mesh
+	s.Aliases = addressplan.ReceivedPool(d.Aliases)
+	s.Requires = d.Requires
+	s.StoreEndpoints = d.StoreEndpoints
 	s.Cluster = func() identity.ClusterInfo { return d.Cluster }
 	s.Endpoints = func() []string { return d.Endpoints }
 	s.Exposure, s.TransitEndpoints = func(context.Context) preflight.Exposure { return d.Exposure }, d.Exposure.Transit
 	s.TransitProxy = func() *transit.Proxy { return d.TransitProxy }
 	s.Ring = func() gossip.Ring { return d.Ring }
 	s.Adopt = func(ctx context.Context, keys [][]byte) error {
-		return c.call(ctx, methodAdopt, keys, rpc.Into(&d.Ring))
+		return c.call(ctx, rpc.MethodAdopt, keys, rpc.Into(&d.Ring))
 	}
 	s.Networks = func() (all []addressplan.Network, err error) {
-		err = c.call(ctx, methodNetworks, nil, rpc.Each(func(some []addressplan.Network) { all = append(all, some...) }))
+		err = c.call(ctx, rpc.MethodNetworks, nil, rpc.Each(func(some []addressplan.Network) {
+			all = append(all, some...)
+		}))
 		return append(all, c.directory.attachedNetworks()...), err
 	}
 	if c.cfg.NodeCredentials {
-		s.Resolve = c.stores.servedByEtcd
+		s.Resolve = c.stores.ServedByEtcd
 		s.Exposure = func(ctx context.Context) preflight.Exposure {
 			e := d.Exposure
 			if len(e.LocalStore) > 0 {
 				// These are the names by which peers verify etcd, and they come from a node.
-				e.LocalStore, _ = c.stores.servedByEtcd(ctx, e.LocalStore)
+				e.LocalStore, _ = c.stores.ServedByEtcd(ctx, e.LocalStore)
 			}
 			return e
 		}
@@ -278,4 +292,21 @@ func (c *agentClient) describedBy(ctx context.Context, d Description) *localClus
 		s.Renumber = c.cfg.Renumber
 	}
 	return &localCluster{Config: &s, keys: c.keys, holders: c.holders, nodes: c.nodes, restricted: c.cfg.NodeCredentials}
+}
+
+// dialTransit opens a transit stream at an agent, since a CA holder has no
+// transit process.
+func (c *agentClient) dialTransit(ctx context.Context, cluster, service, address string) (net.Conn, error) {
+	l, err := c.connect(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	conn, err := egress.Dial(ctx, l, cluster, service, address)
+	if err != nil && ctx.Err() == nil {
+		c.directory.mu.Lock()
+		c.directory.last = "" // another agent may have a link
+		c.directory.mu.Unlock()
+	}
+	return conn, err
 }

@@ -9,6 +9,7 @@ import (
 
 	"causeway/clustermesh/internal/nodelink"
 	"causeway/clustermesh/peering/addressplan"
+	"causeway/clustermesh/peering/internal/rpc"
 	"causeway/identity"
 )
 
@@ -32,7 +33,7 @@ func (c *holderClient) sendAttached(ctx context.Context) {
 		}
 	}
 	if attached != nil {
-		_ = c.call(ctx, methodAttached, attached, nil)
+		_ = c.call(ctx, rpc.MethodAttached, attached, nil)
 	}
 }
 
@@ -61,7 +62,9 @@ func (a *agentDirectory) attachedNetworks() (all []addressplan.Network) {
 	defer a.mu.Unlock()
 	for key, networks := range a.attached {
 		for _, cidr := range networks {
-			all = append(all, addressplan.Network{Range: cidr, Use: "node " + a.nodes[key].Name + " has a route to it", Attached: true})
+			all = append(all, addressplan.Network{
+				Range: cidr, Use: "node " + a.nodes[key].Name + " has a route to it", Attached: true,
+			})
 		}
 	}
 	return all

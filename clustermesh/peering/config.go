@@ -9,7 +9,9 @@ import (
 
 	"causeway/clustermesh/gossip"
 	"causeway/clustermesh/peering/addressplan"
+	"causeway/clustermesh/peering/internal/peernet"
 	"causeway/clustermesh/peering/internal/process"
+	"causeway/clustermesh/peering/nodepoll"
 	"causeway/clustermesh/peering/peercheck"
 	"causeway/clustermesh/peering/peerstore"
 	"causeway/clustermesh/peering/preflight"
@@ -54,8 +56,8 @@ type Config struct {
 	TransitEndpoints []string
 	// Dial opens direct connections to nodes and peers. The default is etcd.NewDialer's.
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
-	// DialTransit opens a stream to ServiceStore or ServiceAPI of a transit peer,
-	// preferably to the server at address.
+	// DialTransit opens a stream to the service "etcd" or "peering" of a transit
+	// peer, preferably to the server at address.
 	DialTransit func(ctx context.Context, cluster, service, address string) (net.Conn, error)
 	// TransitProxy, if not nil, returns the HTTP proxy for peers' transit ports, or nil.
 	TransitProxy func() *transit.Proxy
@@ -117,6 +119,13 @@ func (c *Config) transitProxy() *transit.Proxy {
 	return c.TransitProxy()
 }
 
+func (c *Config) known(cluster string) []string {
+	if c.Known == nil {
+		return nil
+	}
+	return c.Known(cluster)
+}
+
 func (c *Config) probedRTT(peer string) time.Duration {
 	if c.ProbedRTT == nil {
 		return 0
@@ -137,9 +146,12 @@ func transitProxyOf(ctx context.Context, node nodeAccess) (*transit.Proxy, error
 	return local.transitProxy(), nil
 }
 
-func (c *Config) members() Members {
+func (c *Config) members() nodepoll.Members {
 	if c.Node == nil || c.Node.Members == nil {
-		return Members{}
+		return nodepoll.Members{}
 	}
 	return c.Node.Members()
 }
+
+// DialFunc connects to a host:port.
+type DialFunc = peernet.DialFunc

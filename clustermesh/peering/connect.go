@@ -14,6 +14,10 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"causeway/clustermesh/peering/addressplan"
+	"causeway/clustermesh/peering/internal/connectlock"
+	"causeway/clustermesh/peering/internal/hostport"
+	"causeway/clustermesh/peering/internal/locate"
+	"causeway/clustermesh/peering/internal/peerclient"
 	"causeway/clustermesh/peering/internal/peernet"
 	"causeway/clustermesh/peering/internal/rpc"
 	"causeway/clustermesh/peering/peercheck"
@@ -72,20 +76,20 @@ type connector struct {
 	network *peernet.Network
 	records *peerstore.Store
 	tokens  *tokens.Store
-	client  *peerClient
+	client  *peerclient.Client
 	merger  *merger
-	locator *locator
+	locator *locate.Locator
 }
 
 // connect implements [Service.Connect].
 func (n *connector) connect(
 	ctx context.Context, local *localCluster, t tokens.Token, o ConnectOptions, report func(Event),
 ) error {
-	lock, err := lockConnecting(ctx, local.Config)
+	lock, err := connectlock.Acquire(ctx, &local.Env)
 	if err != nil {
 		return err
 	}
-	defer lock.release(ctx)
+	defer lock.Release(ctx)
 	var reporting sync.Mutex
 	began := time.Now()
 	ordered := func(e Event) { // checks from both sides finish concurrently
@@ -195,7 +199,7 @@ type connect struct {
 	linkKey   records.LinkKey
 	// lock is nil in an introduction, which never merges. merging is true if preflight
 	// has found two meshes, and merge is set once they are locked.
-	lock    *connectLock
+	lock    *connectlock.Lock
 	merging bool
 	merge   *merge
 }
@@ -331,7 +335,7 @@ func (c *connect) describeIssuer(ctx context.Context) (*rpc.LookResponse, error)
 		return nil, err
 	}
 	if slices.Contains(c.token.Transit, c.endpoint) { // it may come from a Peering, or be outdated
-		c.issuer.Exposure.Transit = merged([]string{c.endpoint}, c.issuer.Exposure.Transit)
+		c.issuer.Exposure.Transit = hostport.Merged([]string{c.endpoint}, c.issuer.Exposure.Transit)
 	}
 	c.request = resp.GetRequest()
 	c.agreeOnIntroductions(!resp.GetIsolated())
@@ -369,7 +373,8 @@ func (e *ConflictError) Error() string {
 // not match the token or runs an unsupported version.
 func (c *connect) readIssuer(resp *rpc.LookResponse) (preflight.Side, error) {
 	if got := resp.GetIssuer().GetProtocol(); got != preflight.Protocol {
-		return preflight.Side{}, errors.New(preflight.ProtocolConflict(c.local.Self.Cluster, preflight.Protocol, c.token.Cluster, got))
+		conflict := preflight.ProtocolConflict(c.local.Self.Cluster, preflight.Protocol, c.token.Cluster, got)
+		return preflight.Side{}, errors.New(conflict)
 	}
 	issuer, err := preflight.ParseSide(resp.GetIssuer())
 	if err != nil {
@@ -395,7 +400,8 @@ func (c *connect) checkClock(theirs, received time.Time, took time.Duration) err
 		skew = -skew
 	}
 	check := peercheck.Check{
-		Name: peercheck.CheckClock, From: c.local.Self.Cluster, To: c.token.Cluster, Target: c.endpoint, Outcome: peercheck.OK, Took: took,
+		Name: peercheck.CheckClock, From: c.local.Self.Cluster, To: c.token.Cluster,
+		Target: c.endpoint, Outcome: peercheck.OK, Took: took,
 		Detail: fmt.Sprintf("%s's clock is %s %s this node's", c.token.Cluster, skew.Round(time.Millisecond), ahead),
 	}
 	if skew < time.Millisecond {
@@ -508,7 +514,7 @@ func (c *connect) verify(ctx context.Context) error {
 	}
 	there := make(chan error, 1)
 	go func() {
-		there <- c.callPeer(ctx, func(l *rpc.Link) error { return c.connector.client.remoteVerify(ctx, l, true, report) })
+		there <- c.callPeer(ctx, func(l *rpc.Link) error { return c.connector.client.RemoteVerify(ctx, l, true, report) })
 	}()
 	here := c.local.Verify(ctx, c.peer, true, report)
 	if here != nil {

@@ -26,6 +26,7 @@ import (
 
 	"causeway/clustermesh/peering/castore"
 	"causeway/clustermesh/peering/declaration"
+	"causeway/clustermesh/peering/internal/cakey"
 	"causeway/clustermesh/peering/internal/mergeplan"
 	"causeway/clustermesh/peering/internal/peeringtest"
 	"causeway/clustermesh/peering/internal/rpc"
@@ -65,7 +66,7 @@ func newHandlers(f *testing.F) *handlers {
 	c.network.Dial = func(context.Context, string, string) (net.Conn, error) {
 		return nil, errors.New("there is no network")
 	}
-	c.key().ca = c.authority
+	c.role.(*keyedAgent).Source = cakey.New(&c.Env, c.authority)
 	must(f, castore.Put(f.Context(), store, c.authority))
 	h := &handlers{cluster: c, server: c.api, secret: make([]byte, tokens.SecretSize)}
 	h.peer = samplePeer(f)
@@ -166,8 +167,11 @@ func FuzzRequests(f *testing.F) {
 		for i := range methods {
 			for _, m := range []proto.Message{
 				&rpc.LookRequest{Token: token, Joiner: joiner.Message(), Probe: true},
-				&rpc.JoinRequest{Token: token, Joiner: joiner.Message(), Certificate: joiner.AuthorityPEM, Request: request},
-				&rpc.VerifyRequest{Wait: true, Timeout: 1}, &rpc.RenewRequest{Request: request}, &rpc.LeaveRequest{Undo: true},
+				&rpc.JoinRequest{
+					Token: token, Joiner: joiner.Message(), Certificate: joiner.AuthorityPEM, Request: request,
+				},
+				&rpc.VerifyRequest{Wait: true, Timeout: 1},
+				&rpc.RenewRequest{Request: request}, &rpc.LeaveRequest{Undo: true},
 				&rpc.IntroduceRequest{To: "north"}, &rpc.InviteRequest{Cluster: "south"},
 			} {
 				f.Add(i, i%3, mustGet[[]byte](f)(proto.Marshal(m)))
@@ -207,7 +211,9 @@ func FuzzAnswers(f *testing.F) {
 		Issuer: issuer.Message(), Conflicts: []string{"x"},
 		Probes: []*rpc.CheckResult{rpc.CheckMessage(peercheck.Check{Name: peercheck.CheckTCP, Outcome: peercheck.OK})},
 	})))
-	f.Add(mustGet[[]byte](f)(proto.Marshal(&rpc.JoinResponse{Certificate: issuer.AuthorityPEM, Keys: [][]byte{make([]byte, 32)}})))
+	f.Add(mustGet[[]byte](f)(proto.Marshal(&rpc.JoinResponse{
+		Certificate: issuer.AuthorityPEM, Keys: [][]byte{make([]byte, 32)},
+	})))
 	own := sampleSide("east", 1)
 	east := bareCluster(f, "east", 1)
 	local := mustGet[*localCluster](f)(east.role.describe(f.Context()))
@@ -227,7 +233,7 @@ func FuzzAnswers(f *testing.F) {
 					t.Errorf("a side that can be read is refused: %v", err)
 				}
 			}
-			_ = (&trial{issuerConn: c.issuerConn, own: own}).reportProbes(look, discardCheck)
+			_ = (&trial{issuerConn: c.issuerConn, own: own}).reportProbes(look, peercheck.Discard)
 		}
 		if proto.Unmarshal(resp, join) == nil {
 			if err := c.buildRecord(join, nil, "peer-west-aaaaaaaa"); err == nil {
@@ -282,7 +288,9 @@ func FuzzDeclaration(f *testing.F) {
 }
 
 func FuzzReport(f *testing.F) {
-	for _, r := range []*rpc.ReportResponse{{Node: "n1", Mtu: 1400, Problems: []string{"x"}}, {At: 1 << 60}, {Loss: math.NaN()}} {
+	for _, r := range []*rpc.ReportResponse{
+		{Node: "n1", Mtu: 1400, Problems: []string{"x"}}, {At: 1 << 60}, {Loss: math.NaN()},
+	} {
 		f.Add(mustGet[[]byte](f)(proto.Marshal(r)))
 	}
 	f.Fuzz(func(t *testing.T, data []byte) {

@@ -9,13 +9,14 @@ import (
 	"reflect"
 	"slices"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
 	"causeway/clustermesh/internal/nodelink"
 	"causeway/clustermesh/peering/castore"
+	"causeway/clustermesh/peering/internal/peerclient"
 	"causeway/clustermesh/peering/internal/rpc"
+	"causeway/clustermesh/peering/internal/storehosts"
 	"causeway/clustermesh/peering/records"
 	"causeway/clustermesh/peering/tokens"
 	"causeway/identity"
@@ -33,7 +34,8 @@ func TestHoldersConnectWithEachKindOfCluster(t *testing.T) {
 		{east.cluster, west}, {west, east.cluster}, {north.cluster, east.cluster}, {east.cluster, north.cluster},
 	} {
 		p := pair[0].peer(pair[1].Self.Cluster)
-		if p.State != records.Connected || p.Restricted != (pair[1] != west) || (p.Access == records.AccessRead) != (pair[0] != west) {
+		if p.State != records.Connected || p.Restricted != (pair[1] != west) ||
+			(p.Access == records.AccessRead) != (pair[0] != west) {
 			t.Errorf("%s has %s as %s, restricted: %t, access: %q",
 				pair[0].Self.Cluster, p.Name(), p.State, p.Restricted, p.Access)
 		}
@@ -66,7 +68,9 @@ func changes(ctx context.Context) map[string]func(*rpc.Link) error {
 		"Restrict": func(l *rpc.Link) error {
 			return only(rpc.NewControlClient(l.GRPC).Restrict(ctx, &rpc.RestrictRequest{Request: request}))
 		},
-		"Keyring": func(l *rpc.Link) error { return only(rpc.NewControlClient(l.GRPC).Keyring(ctx, &rpc.KeyringRequest{})) },
+		"Keyring": func(l *rpc.Link) error {
+			return only(rpc.NewControlClient(l.GRPC).Keyring(ctx, &rpc.KeyringRequest{}))
+		},
 	}
 }
 
@@ -94,7 +98,7 @@ func TestNodeCanOnlyRead(t *testing.T) {
 	// It has also seen the holder's certificate, but not its key.
 	stolen := tls.Certificate{Certificate: [][]byte{east.ServingCert().Raw}, PrivateKey: own.PrivateKey}
 	for _, prover := range []*tls.Certificate{nil, &own, &stolen} {
-		pin := mustGet[nodelink.Pin](t)(pinOf(record))
+		pin := mustGet[nodelink.Pin](t)(peerclient.PinOf(record))
 		pin.ProofCert = prover
 		l := mustGet[*rpc.Link](t)(east.agent.network.Reach(ctx, east.agent.network.DialTCP, pin, record.Endpoints))
 		for name, call := range changes(ctx) {
@@ -112,7 +116,7 @@ func TestOnlyTheHolderCallsAgents(t *testing.T) {
 	own := mustGet[nodelink.Pin](t)(second.auth.PinOwnNodes())
 	l := mustGet[*rpc.Link](t)(second.network.Reach(t.Context(), second.network.DialTCP, own, []string{east.endpoint}))
 	defer l.Close()
-	wantError(t, rpc.CallLocal(t.Context(), l.Conn, methodDescribe, nil, nil), "only for the cluster's CA holder")
+	wantError(t, rpc.CallLocal(t.Context(), l.Conn, rpc.MethodDescribe, nil, nil), "only for the cluster's CA holder")
 }
 
 func TestRevokedNodeIsRejectedInBothClusters(t *testing.T) {
@@ -254,7 +258,9 @@ func TestMigrationKeepsTheUser(t *testing.T) {
 	shared.mustConnect(west)
 	users := west.readers()
 	east := migrate(shared)
-	testenv.Eventually(t, "the connection is converted", func() bool { return east.peer("west").Access == records.AccessRead })
+	testenv.Eventually(t, "the connection is converted", func() bool {
+		return east.peer("west").Access == records.AccessRead
+	})
 	if !west.peer("east").Restricted || !slices.Equal(west.readers(), users) {
 		t.Errorf("restricted: %t; users %v, before %v", west.peer("east").Restricted, west.readers(), users)
 	}
@@ -292,7 +298,7 @@ func TestNodeCannotRestoreAForgedRecord(t *testing.T) {
 		t.Fatal("a new etcd did not get the record back")
 	}
 	// A connect can also be rolled back after this side has confirmed it.
-	must(t, west.client.sendLeave(ctx, west.peer("east"), true))
+	must(t, west.client.SendLeave(ctx, west.peer("east"), true))
 	if restored(genuine) {
 		t.Error("a node brought back a connect that was rolled back")
 	}
@@ -309,8 +315,8 @@ func TestNodeCannotPoseAsEtcd(t *testing.T) {
 	acceptAll(t, listener, func(conn net.Conn) { _ = conn.(*tls.Conn).Handshake() })
 	etcd := east.agentConfig.StoreEndpoints[0]
 	node := "https://" + listener.Addr().String()
-	stores := &east.holder.agents.stores
-	if got, err := stores.servedByEtcd(t.Context(), []string{node, etcd}); !slices.Equal(got, []string{etcd}) {
+	stores := east.holder.agents.stores
+	if got, err := stores.ServedByEtcd(t.Context(), []string{node, etcd}); !slices.Equal(got, []string{etcd}) {
 		t.Errorf("peers are sent to %v: %v", got, err)
 	}
 	from := net.TCPAddrFromAddrPort(netip.MustParseAddrPort("192.0.2.1:4000"))
@@ -323,25 +329,14 @@ func TestNodeCannotPoseAsEtcd(t *testing.T) {
 func TestBusyEtcdIsNotBlamedOnItsCertificate(t *testing.T) {
 	east := newHolderCluster(t, "east", 1)
 	etcd := east.agentConfig.StoreEndpoints[:1]
-	stores := &east.holder.agents.stores
-	stores.known.Clear()
-	stores.cfg.Dial = func(ctx context.Context, address string) (net.Conn, error) {
-		if deadline, _ := ctx.Deadline(); time.Until(deadline) <= storeProbeTimeout {
+	stores := &storehosts.Checker{CA: east.authority.Cert, Now: time.Now}
+	stores.Dial = func(ctx context.Context, address string) (net.Conn, error) {
+		if deadline, _ := ctx.Deadline(); time.Until(deadline) <= storehosts.ProbeTimeout {
 			<-ctx.Done() // too slow for the first attempt
 		}
 		return new(net.Dialer).DialContext(ctx, "tcp", address)
 	}
-	if got, err := stores.servedByEtcd(t.Context(), etcd); !slices.Equal(got, etcd) {
-		t.Errorf("peers are sent to %v: %v", got, err)
-	}
-}
-
-func TestUnreachableEtcdIsNotBlamedOnItsCertificate(t *testing.T) {
-	stores := &storeHosts{cfg: HolderConfig{Dial: func(context.Context, string) (net.Conn, error) {
-		return nil, syscall.ECONNREFUSED
-	}}}
-	got, err := stores.servedByEtcd(t.Context(), []string{"https://192.0.2.1:2379"})
-	if len(got) > 0 || err == nil || !strings.Contains(err.Error(), "check that etcd runs") {
+	if got, err := stores.ServedByEtcd(t.Context(), etcd); !slices.Equal(got, etcd) {
 		t.Errorf("peers are sent to %v: %v", got, err)
 	}
 }

@@ -4,12 +4,12 @@ import (
 	"context"
 	"crypto/hmac"
 	"crypto/sha256"
-	"crypto/tls"
-	"crypto/x509"
 	"encoding/hex"
 	"errors"
 	"fmt"
-	"sync"
+	"net"
+	"net/netip"
+	"slices"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -22,9 +22,7 @@ import (
 	"causeway/identity"
 	"causeway/identity/pki"
 	"causeway/internal/validate"
-	"causeway/internal/wait"
 	"causeway/kvstore"
-	"causeway/kvstore/etcd"
 )
 
 // This file handles agents' requests to a CA holder. A node may be compromised,
@@ -41,7 +39,7 @@ func (h *Holder) holderMethods() rpc.LocalHandler {
 				return err
 			}
 			timeout := h.network.Timeout(cluster, joinTimeout, maintenanceTrips)
-			return h.coalescer.do(ctx, name+" "+cluster, timeout, func(ctx context.Context) error {
+			return h.coalescer.Do(ctx, name+" "+cluster, timeout, func(ctx context.Context) error {
 				return do(ctx, p.Peer)
 			})
 		})
@@ -53,15 +51,17 @@ func (h *Holder) holderMethods() rpc.LocalHandler {
 		return nil
 	}
 	return rpc.LocalHandler{Auth: h.auth, Admit: admit, Methods: map[string]rpc.LocalMethod{
-		methodCheck:    forPeer(methodCheck, h.check),
-		methodAttached: rpc.Method(h.noteAttached),
-		methodSettle:   forPeer(methodSettle, h.settle),
-		methodRenew:    forPeer(methodRenew, func(ctx context.Context, p records.Peer) error { return h.Renew(ctx, p.Name()) }),
-		methodRelocate: forPeer(methodRelocate, func(ctx context.Context, p records.Peer) error {
+		rpc.MethodCheck:    forPeer(rpc.MethodCheck, h.check),
+		rpc.MethodAttached: rpc.Method(h.noteAttached),
+		rpc.MethodSettle:   forPeer(rpc.MethodSettle, h.settle),
+		rpc.MethodRenew: forPeer(rpc.MethodRenew, func(ctx context.Context, p records.Peer) error {
+			return h.Renew(ctx, p.Name())
+		}),
+		rpc.MethodRelocate: forPeer(rpc.MethodRelocate, func(ctx context.Context, p records.Peer) error {
 			h.agents.learnPeer(ctx, p.Name())
 			return h.Relocate(ctx, p.Name())
 		}),
-		methodRestore: rpc.Method(func(ctx context.Context, c restoreCall, send func(any)) error {
+		rpc.MethodRestore: rpc.Method(func(ctx context.Context, c restoreCall, send func(any)) error {
 			if c.Intent == nil {
 				return h.restoreCopy(ctx, c.Peer)
 			}
@@ -69,92 +69,23 @@ func (h *Holder) holderMethods() rpc.LocalHandler {
 			send(accepted)
 			return err
 		}),
-		methodSign: rpc.Method(h.signServer),
-		methodChangeKeys: rpc.Method(func(ctx context.Context, change gossip.KeyChange, _ func(any)) error {
+		rpc.MethodSign: rpc.Method(h.signServer),
+		rpc.MethodChangeKeys: rpc.Method(func(ctx context.Context, change gossip.KeyChange, _ func(any)) error {
 			return h.Keys.Change(ctx, change)
 		}),
-		methodRepairKeys: forPeer(methodRepairKeys, func(ctx context.Context, p records.Peer) error {
+		rpc.MethodRepairKeys: forPeer(rpc.MethodRepairKeys, func(ctx context.Context, p records.Peer) error {
 			return h.Keys.Repair(ctx, p.Name())
 		}),
 	}}
 }
 
-// minRunInterval is the minimum interval between the starts of two runs of one
-// request, because every node notices the same change.
-const minRunInterval = 500 * time.Millisecond
-
-// coalescer merges identical requests.
-type coalescer struct{ byKey sync.Map }
-
-type coalescedRun struct {
-	turn  chan struct{} // lock of capacity 1, held during a run
-	began time.Time
-	err   error
-}
-
-// do returns the result of a run of do that began after the call.
-func (h *coalescer) do(ctx context.Context, key string, timeout time.Duration, do func(context.Context) error) error {
-	requested := time.Now()
-	stored, _ := h.byKey.LoadOrStore(key, &coalescedRun{turn: make(chan struct{}, 1)})
-	last := stored.(*coalescedRun)
-	select {
-	case last.turn <- struct{}{}:
-		defer func() { <-last.turn }()
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-	if last.began.After(requested) {
-		return last.err
-	}
-	if !wait.Sleep(ctx, minRunInterval-time.Since(last.began)) {
-		return ctx.Err()
-	}
-	// A caller that hangs up must not fail the others.
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout)
-	defer cancel()
-	last.began = time.Now()
-	last.err = do(ctx)
-	return last.err
-}
-
 // settle is Settle with the CIDRs that the peer's etcd announces.
 func (h *Holder) settle(ctx context.Context, p records.Peer) error {
-	now, err := h.client.readCluster(ctx, p)
+	now, err := h.client.ReadCluster(ctx, p)
 	if err != nil {
 		return fmt.Errorf("read the CIDRs of peer %s: %w", p.Name(), err)
 	}
 	return h.Settle(ctx, p, now)
-}
-
-func (c *peerClient) readCluster(ctx context.Context, p records.Peer) (info identity.ClusterInfo, err error) {
-	pin, err := pinOf(p)
-	if err != nil {
-		return info, err
-	}
-	roots := x509.NewCertPool()
-	roots.AppendCertsFromPEM([]byte(p.Authority))
-	config := &tls.Config{RootCAs: roots, Certificates: []tls.Certificate{*pin.Cert}, MinVersion: tls.VersionTLS12}
-	if p.Path.Indirect() {
-		config.InsecureSkipVerify = true
-		config.VerifyConnection = func(state tls.ConnectionState) error { return p.VerifyStore(state, c.Now()) }
-	}
-	store, err := etcd.Dial(ctx, etcd.Config{
-		Endpoints: p.StoreEndpoints, TLS: config, Dial: c.dialerOf(p, ServiceStore), Remote: true,
-	})
-	if err != nil {
-		return info, err
-	}
-	defer store.Close()
-	entry, err := store.Get(ctx, identity.ClusterKey)
-	if err != nil {
-		return info, err
-	}
-	info, err = identity.DecodeCluster(entry.Key, entry.Value)
-	if err == nil &&
-		(info.Name != p.Name() || info.ID != p.RealID()) {
-		err = fmt.Errorf("its etcd belongs to cluster %s with ID %d", info.Name, info.ID)
-	}
-	return info, err
 }
 
 // sealOf authenticates the parts of a record that grant access. Endpoints and
@@ -196,7 +127,7 @@ func (h *Holder) restoreCopy(ctx context.Context, p records.Peer) error {
 	if exists, err := h.records.Exists(ctx, records.PeerKey(p.Name())); err != nil {
 		return err
 	} else if exists {
-		return h.coalescer.do(ctx, methodRestore+" "+p.Name(), joinTimeout, func(ctx context.Context) error {
+		return h.coalescer.Do(ctx, rpc.MethodRestore+" "+p.Name(), joinTimeout, func(ctx context.Context) error {
 			return h.records.RepairUser(ctx, p.Name())
 		})
 	}
@@ -238,4 +169,15 @@ func (h *Holder) signServer(ctx context.Context, c signCall, send func(any)) err
 		send(cert)
 	}
 	return err
+}
+
+// allowedHosts returns the hosts that a node at from may have in a certificate.
+// The cluster's CA also signs etcd's certificates, and a node must not pose as etcd.
+func allowedHosts(hosts []string, from net.Addr) []string {
+	source, _ := netip.ParseAddrPort(from.String())
+	return slices.DeleteFunc(slices.Clone(hosts), func(host string) bool {
+		ip, err := netip.ParseAddr(host)
+		return host != HubbleServerName && host != HubbleRelayNames &&
+			(err != nil || (!ip.IsLoopback() && ip.Unmap() != source.Addr().Unmap()))
+	})
 }

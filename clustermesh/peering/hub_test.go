@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"causeway/clustermesh/peering/declaration"
+	"causeway/clustermesh/peering/internal/peerclient"
 	"causeway/clustermesh/peering/preflight"
 	"causeway/clustermesh/peering/records"
 	"causeway/clustermesh/peering/tokens"
@@ -37,10 +38,11 @@ func (n *internet) streamThrough(ctx context.Context, from *site, hub, name, ser
 		}
 	}
 	offered := slices.ContainsFunc(to.node.TransitGuests(), func(g tokens.Guest) bool { return g.Hub == hub })
-	if p := to.record(self); p.Hub() != hub && (service != ServiceAPI || !offered) {
+	if p := to.record(self); p.Hub() != hub && (service != peerclient.ServiceAPI || !offered) {
 		return nil, transit.ErrNoOffer
 	}
-	return dialLoopback(ctx, map[string]string{ServiceAPI: to.endpoint, ServiceStore: to.store}[service])
+	addresses := map[string]string{peerclient.ServiceAPI: to.endpoint, peerclient.ServiceStore: to.store}
+	return dialLoopback(ctx, addresses[service])
 }
 
 // newStar connects west and north, which only dial out, with east.
@@ -107,7 +109,8 @@ func TestConnectThroughHub(t *testing.T) {
 			t.Errorf("the record of %s has the hub %q, and isolated %v", p.Name(), p.Hub(), p.Isolated)
 		}
 	}
-	wantError(t, west.SetPath(t.Context(), "north", PathOptions{Path: records.ChooseTransitTCP}, func(Event) {}), "through a hub")
+	wantError(t, west.SetPath(t.Context(), "north", PathOptions{Path: records.ChooseTransitTCP}, func(Event) {}),
+		"through a hub")
 	for from, to := range map[*site]string{west: "east", east: "west"} {
 		err := from.SetPath(t.Context(), to, PathOptions{Path: records.ChooseDirect, AllowNodeAddressChange: true},
 			func(Event) {})
@@ -138,7 +141,7 @@ func TestHubCannotAnswerForTheIssuer(t *testing.T) {
 	wantError(t, err, "did not relay a connection to the cluster that issued the token")
 
 	west.network.DialTransit = func(ctx context.Context, hub, _, name string) (net.Conn, error) {
-		return n.streamThrough(ctx, west, hub, name, ServiceAPI)
+		return n.streamThrough(ctx, west, hub, name, peerclient.ServiceAPI)
 	}
 	_, err = west.connect(token, ConnectOptions{Via: "east"})
 	must(t, err)
@@ -165,7 +168,7 @@ func TestIntroductionsDoNotReachBehindAHub(t *testing.T) {
 	other := newCluster(t, "north", 3)
 	wantError(t, introduce(other.token(tokens.Options{})), "an introduction cannot replace")
 
-	invitation, err := east.client.requestToken(t.Context(), east.peer("west"), "north")
+	invitation, err := requestToken(t.Context(), east.client, east.peer("west"), "north")
 	must(t, err)
 	_, err = other.connect(invitation, ConnectOptions{})
 	wantError(t, err, "an introduction cannot replace")
@@ -241,7 +244,8 @@ func TestInvalidVia(t *testing.T) {
 		"combined":         {Via: "east", Endpoints: []string{"192.0.2.1"}},
 	} {
 		d.Peer, d.Secret = "north", []byte(testSecret)
-		if s := d.Check("west"); s == nil || s.Reason != declaration.ReasonInvalidSpec || !strings.Contains(s.Message, want) {
+		if s := d.Check("west"); s == nil || s.Reason != declaration.ReasonInvalidSpec ||
+			!strings.Contains(s.Message, want) {
 			t.Errorf("via %s: %+v, want %q", d.Via, s, want)
 		}
 	}

@@ -9,6 +9,8 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"causeway/clustermesh/internal/nodelink"
+	"causeway/clustermesh/peering/internal/connectlock"
+	"causeway/clustermesh/peering/internal/peerclient"
 	"causeway/clustermesh/peering/internal/rpc"
 	"causeway/clustermesh/peering/preflight"
 	"causeway/clustermesh/peering/records"
@@ -55,7 +57,7 @@ func (c *connect) agreeOnIntroductions(offered bool) {
 }
 
 // connectPeers joins the introducer's peers.
-func (by *introduction) connectPeers(ctx context.Context, peers []preflight.KnownPeer, lock *connectLock) error {
+func (by *introduction) connectPeers(ctx context.Context, peers []preflight.KnownPeer, lock *connectlock.Lock) error {
 	var failed []string
 	var errs []error
 	for _, k := range peers {
@@ -64,7 +66,7 @@ func (by *introduction) connectPeers(ctx context.Context, peers []preflight.Know
 			(already && !here.Replaceable) {
 			continue
 		}
-		err := lock.refresh(ctx)
+		err := lock.Refresh(ctx)
 		if err == nil {
 			one, cancel := context.WithTimeout(ctx, meetTimeout) // which ends before the lock does
 			err = by.connectIntroduced(one, k)
@@ -84,7 +86,7 @@ func (by *introduction) connectPeers(ctx context.Context, peers []preflight.Know
 }
 
 // complete joins the peers of a connected cluster that an earlier connect has missed.
-func (by *introduction) complete(ctx context.Context, introducer string, missing []string, lock *connectLock) error {
+func (by *introduction) complete(ctx context.Context, introducer string, missing []string, lock *connectlock.Lock) error {
 	stored, found, err := by.records.Get(ctx, introducer)
 	if err != nil {
 		return err
@@ -120,7 +122,7 @@ func (by *introduction) connectIntroduced(ctx context.Context, k preflight.Known
 func (by *introduction) tryIntroduced(ctx context.Context, k preflight.KnownPeer) error {
 	name := k.Info.Name
 	var text string
-	err := by.client.call(ctx, by.peer, func(l *rpc.Link) error {
+	err := by.client.Call(ctx, by.peer, func(l *rpc.Link) error {
 		// The introducer makes a request of its own, over an unknown distance.
 		base := rtt.Timeout(joinTimeout, rtt.Max, rtt.Request)
 		ctx, cancel := by.network.WithTimeout(ctx, by.peer.Name(), base, 2)
@@ -146,7 +148,7 @@ func (by *introduction) tryIntroduced(ctx context.Context, k preflight.KnownPeer
 	c := by.newConnect(by.local, t, by.progress)
 	c.widen = by.widen
 	err = c.run(ctx)
-	noPath, ok := errors.AsType[*NoPathError](err)
+	noPath, ok := errors.AsType[*preflight.NoPathError](err)
 	switch {
 	case !ok:
 		return err
@@ -182,14 +184,11 @@ func (v *server) authorizeIntroduction(ctx context.Context, name string) (_, _ r
 	if err != nil {
 		return records.Peer{}, records.Peer{}, v.localFailure(err)
 	}
-	if !found || !mayIntroduce(caller.Peer, to.Peer) {
-		return records.Peer{}, records.Peer{}, rpc.Reject(codes.FailedPrecondition, rpc.Refusal_UNKNOWN, "cannot introduce cluster %s", name)
+	if !found || !records.MayIntroduce(caller.Peer, to.Peer) {
+		return records.Peer{}, records.Peer{}, rpc.Reject(codes.FailedPrecondition, rpc.Refusal_UNKNOWN,
+			"cannot introduce cluster %s", name)
 	}
 	return caller.Peer, to.Peer, nil
-}
-
-func mayIntroduce(a, b records.Peer) bool {
-	return a.Name() != b.Name() && a.Introduces() && b.Introduces()
 }
 
 // Introduce obtains a token from another peer on the caller's behalf.
@@ -198,7 +197,7 @@ func (v *server) Introduce(ctx context.Context, req *rpc.IntroduceRequest) (*rpc
 	if err != nil {
 		return nil, err
 	}
-	text, err := v.client.requestToken(ctx, to, caller.Name())
+	text, err := requestToken(ctx, v.client, to, caller.Name())
 	if err != nil {
 		return nil, rpc.Reject(codes.FailedPrecondition, rpc.Refusal_UNKNOWN, "failed to get a token from cluster %s: %s",
 			to.Name(), err)
@@ -208,10 +207,10 @@ func (v *server) Introduce(ctx context.Context, req *rpc.IntroduceRequest) (*rpc
 
 // requestToken asks a peer for a token for another cluster, and rejects a token
 // that is not the peer's own.
-func (c *peerClient) requestToken(ctx context.Context, to records.Peer, cluster string) (text string, err error) {
-	ctx, cancel := c.network.WithTimeout(ctx, to.Name(), requestTimeout, rtt.Request)
+func requestToken(ctx context.Context, c *peerclient.Client, to records.Peer, cluster string) (text string, err error) {
+	ctx, cancel := c.Network.WithTimeout(ctx, to.Name(), requestTimeout, rtt.Request)
 	defer cancel()
-	err = c.request(ctx, to, func(l *rpc.Link) error {
+	err = c.Request(ctx, to, func(l *rpc.Link) error {
 		resp, err := l.Invite(ctx, &rpc.InviteRequest{Cluster: cluster})
 		text = resp.GetToken()
 		return err

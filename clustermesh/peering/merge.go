@@ -11,7 +11,9 @@ import (
 	"time"
 
 	"causeway/clustermesh/internal/nodelink"
+	"causeway/clustermesh/peering/internal/connectlock"
 	"causeway/clustermesh/peering/internal/mergeplan"
+	"causeway/clustermesh/peering/internal/peerclient"
 	"causeway/clustermesh/peering/internal/rpc"
 	"causeway/clustermesh/peering/peerstore"
 	"causeway/clustermesh/peering/preflight"
@@ -43,7 +45,7 @@ type merger struct {
 	*Config
 	node      nodeAccess
 	records   *peerstore.Store
-	client    *peerClient
+	client    *peerclient.Client
 	rings     *ringUpdater
 	connector *connector
 	pending   *pendingMerges
@@ -71,7 +73,7 @@ func (c *connect) prepareMerge(ctx context.Context) error {
 				return &ConflictError{Cluster: c.token.Cluster, Conflicts: all}
 			}
 			c.merge = &merge{plan, hold}
-			return c.lock.refresh(ctx)
+			return c.lock.Refresh(ctx)
 		}
 		if !told && isBusy(err) {
 			c.info(StageMerge, "waiting: %s", nodelink.Sanitize(err.Error()))
@@ -100,7 +102,9 @@ func (c *connect) surveyBoth(h *surveyHold) (ours, theirs mergeplan.Mesh, err er
 		}
 		req := request(c.own)
 		req.Token, req.Joiner = c.credential(), c.own.Message()
-		theirs, err = mergeplan.Collect(func(found func(*rpc.Member) error) error { return requestSurvey(h.ctx, c.link, req, found) })
+		theirs, err = mergeplan.Collect(func(found func(*rpc.Member) error) error {
+			return requestSurvey(h.ctx, c.link, req, found)
+		})
 		return err
 	})
 	return ours, theirs, err
@@ -158,7 +162,7 @@ func (c *connect) joinMeshes(ctx context.Context) error {
 				follower, pending)
 		}
 	}
-	if err := c.lock.refresh(ctx); err != nil {
+	if err := c.lock.Refresh(ctx); err != nil {
 		return err
 	}
 	if len(c.merge.Pairs) > 0 {
@@ -199,7 +203,9 @@ func errUnreachable(c mergeplan.Member) error {
 
 // connectPairs tries each pair of a record once, and removes those that need no
 // further attempt. The caller holds lock.
-func (m *merger) connectPairs(ctx context.Context, key string, all mergeplan.Mesh, lock *connectLock, p progress) error {
+func (m *merger) connectPairs(
+	ctx context.Context, key string, all mergeplan.Mesh, lock *connectlock.Lock, p progress,
+) error {
 	r, _, found, err := m.load(ctx, key)
 	if !found {
 		return err
@@ -214,7 +220,7 @@ func (m *merger) connectPairs(ctx context.Context, key string, all mergeplan.Mes
 			Stage: StageMerge, Peer: r.Peer,
 			Text: fmt.Sprintf("connecting %s with %s (%d of %d)", next.From, next.To, i+1, len(r.Pairs)),
 		})
-		if err := lock.refresh(ctx); err != nil {
+		if err := lock.Refresh(ctx); err != nil {
 			return err
 		}
 		if err := m.connectPair(ctx, r.Peer, next, all, p); err != nil {
@@ -299,7 +305,7 @@ func (m *merger) connectPair(ctx context.Context, peer string, next mergeplan.Pa
 	if next.To != peer {
 		req.Via = peer // this cluster may have no path to the other
 	}
-	err = m.client.call(ctx, by.peer, func(l *rpc.Link) error {
+	err = m.client.Call(ctx, by.peer, func(l *rpc.Link) error {
 		events, err := rpc.NewPathsClient(l.GRPC).MeetPeers(ctx, req)
 		return receiveMeet(events, err, func(text string) {
 			p.report(Event{Stage: StageMerge, Peer: peer, Text: fmt.Sprintf("in %s: %s", via, text), Notice: true})
@@ -316,7 +322,7 @@ func (by *introduction) introduceVia(ctx context.Context, name string) {
 	if validate.Name("cluster", name) != nil {
 		return
 	}
-	if p, found, _ := by.records.Get(ctx, name); found && mayIntroduce(by.peer, p.Peer) {
+	if p, found, _ := by.records.Get(ctx, name); found && records.MayIntroduce(by.peer, p.Peer) {
 		by.peer = p.Peer
 	}
 }

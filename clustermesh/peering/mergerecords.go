@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"causeway/clustermesh/internal/nodelink"
+	"causeway/clustermesh/peering/internal/connectlock"
 	"causeway/clustermesh/peering/internal/mergeplan"
 	"causeway/clustermesh/peering/internal/rpc"
 	"causeway/clustermesh/peering/records"
@@ -108,7 +109,8 @@ func (s *Service) MergeProblems() (all problem.List) {
 
 		detail := nodelink.Sanitize(fmt.Sprintf("the merge with the mesh of %s is unfinished since %s: %s",
 			r.Peer, records.FormatTime(r.Since), rest))
-		all = append(all, problem.New(problem.Merge, "%s", detail).About(problem.Cluster, nodelink.Sanitize(r.Peer)).Began(r.Since))
+		all = append(all, problem.New(problem.Merge, "%s", detail).
+			About(problem.Cluster, nodelink.Sanitize(r.Peer)).Began(r.Since))
 	}
 	return all
 }
@@ -229,14 +231,15 @@ func (m *merger) resumePairs(ctx context.Context, key string, r mergeRecord, all
 	if k, found := all[0].Side.Peer(r.Peer); found && k.State == records.Joining && !k.Replaceable {
 		return busyError{fmt.Errorf("the connect with cluster %s has not finished", r.Peer)}
 	}
-	if len(r.Pairs) > 0 && !slices.ContainsFunc(r.Pairs, func(p mergeplan.Pair) bool { return blocks(all, r.Peer, p) == nil }) {
+	if len(r.Pairs) > 0 &&
+		!slices.ContainsFunc(r.Pairs, func(p mergeplan.Pair) bool { return blocks(all, r.Peer, p) == nil }) {
 		return blocks(all, r.Peer, r.Pairs[0])
 	}
-	lock, err := lockConnecting(ctx, m.Config)
+	lock, err := connectlock.Acquire(ctx, &m.Env)
 	if err != nil {
 		return busyError{err}
 	}
-	defer lock.release(ctx)
+	defer lock.Release(ctx)
 	return m.connectPairs(ctx, key, all, lock, progress{func(e Event) {
 		if e.Notice {
 			m.Log.Info(e.Text, "cluster", e.Peer)

@@ -11,6 +11,7 @@ import (
 	"causeway/clustermesh/peering/declaration"
 	"causeway/clustermesh/peering/internal/hostport"
 	"causeway/clustermesh/peering/internal/rpc"
+	"causeway/clustermesh/peering/peercheck"
 	"causeway/clustermesh/peering/preflight"
 	"causeway/clustermesh/peering/records"
 	"causeway/internal/wait/rtt"
@@ -128,7 +129,8 @@ func (r readdresser) checkTokenLimits(ctx context.Context) error {
 // mayReaddress reports whether the connect asks for the very connection that a record has.
 func (r readdresser) mayReaddress(p records.Peer) bool {
 	c := r.attempt
-	if p.State != records.Connected || p.Change != nil || records.Replaceable(p, c.local.Now()) || p.PinnedCA() != c.token.Authority {
+	if p.State != records.Connected || p.Change != nil ||
+		records.Replaceable(p, c.local.Now()) || p.PinnedCA() != c.token.Authority {
 		return false
 	}
 
@@ -143,11 +145,12 @@ func (r readdresser) isHealthy(ctx context.Context, p records.Peer) bool {
 	ctx, cancel := c.withTimeout(ctx, healthyTimeout, verifyTrips)
 	defer cancel()
 
-	if c.local.Verify(ctx, p, false, discardCheck) != nil {
+	if c.local.Verify(ctx, p, false, peercheck.Discard) != nil {
 		return false
 	}
 	client := c.connector.client
-	return client.call(ctx, p, func(l *rpc.Link) error { return client.remoteVerify(ctx, l, false, discardCheck) }) == nil
+	verify := func(l *rpc.Link) error { return client.RemoteVerify(ctx, l, false, peercheck.Discard) }
+	return client.Call(ctx, p, verify) == nil
 }
 
 // learnAddresses updates both clusters' records, and returns this cluster's.
@@ -160,7 +163,7 @@ func (r readdresser) learnAddresses(ctx context.Context, p records.Peer) (_ reco
 		err = r.tryTransit(ctx, p)
 	} else {
 		own := &rpc.LocateRequest{Endpoints: c.local.ownEndpoints()}
-		err = c.connector.locator.relocate(ctx, p.Name(), own, c.token.Endpoints)
+		err = c.connector.locator.Relocate(ctx, p.Name(), own, c.token.Endpoints)
 	}
 	if err != nil {
 		return p, err
@@ -188,11 +191,11 @@ func (r readdresser) tryTransit(ctx context.Context, p records.Peer) error {
 	c.undo = append(c.undo, func(ctx context.Context) error {
 		return c.connector.records.Update(ctx, p, func(p *records.Peer) {
 			if p.Transit != nil {
-				p.Transit.Addresses = merged(earlier, hostport.Except(p.Transit.Addresses, fresh))
+				p.Transit.Addresses = hostport.Merged(earlier, hostport.Except(p.Transit.Addresses, fresh))
 			}
 		})
 	})
-	return c.connector.locator.addTransit(ctx, p, fresh, true)
+	return c.connector.locator.AddTransit(ctx, p, fresh, true)
 }
 
 // followSpec looks for an unreachable direct peer at the endpoints in its Peering that its
@@ -210,7 +213,7 @@ func (r *Reconciler) followSpec(ctx context.Context, d declaration.Declaration, 
 		own.Endpoints = local.ownEndpoints()
 	}
 
-	if err := r.h.locator.relocate(ctx, p.Name(), own, fresh); err != nil {
+	if err := r.h.locator.Relocate(ctx, p.Name(), own, fresh); err != nil {
 		r.h.Log.Debug("a peer does not respond at its declared endpoints", "peer", p.Name(), "error", err)
 	}
 }

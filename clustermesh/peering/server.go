@@ -11,6 +11,9 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"causeway/clustermesh/internal/nodelink"
+	"causeway/clustermesh/peering/internal/coalesce"
+	"causeway/clustermesh/peering/internal/locate"
+	"causeway/clustermesh/peering/internal/peerclient"
 	"causeway/clustermesh/peering/internal/peernet"
 	"causeway/clustermesh/peering/internal/rpc"
 	"causeway/clustermesh/peering/peercheck"
@@ -34,15 +37,15 @@ type server struct {
 	network   *peernet.Network
 	records   *peerstore.Store
 	tokens    *tokens.Store
-	client    *peerClient
-	locator   *locator
+	client    *peerclient.Client
+	locator   *locate.Locator
 	rings     *ringUpdater
 	connector *connector
 	merger    *merger
 	paths     *pathChanger
 
 	pending   pendingCSRs
-	coalescer coalescer
+	coalescer coalesce.Group
 	verifying chan struct{} // semaphore
 }
 
@@ -198,7 +201,7 @@ func (v *server) Renew(ctx context.Context, req *rpc.RenewRequest) (*rpc.RenewRe
 	if err != nil {
 		return nil, err
 	}
-	authority, err := v.keys.authority(ctx)
+	authority, err := v.keys.Authority(ctx)
 	if err != nil {
 		return nil, v.localFailure(err)
 	}

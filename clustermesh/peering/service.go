@@ -13,8 +13,12 @@ import (
 
 	"causeway/clustermesh/internal/nodelink"
 	"causeway/clustermesh/peering/addressplan"
+	"causeway/clustermesh/peering/internal/locate"
+	"causeway/clustermesh/peering/internal/peerclient"
 	"causeway/clustermesh/peering/internal/peernet"
+	"causeway/clustermesh/peering/internal/renewal"
 	"causeway/clustermesh/peering/internal/rpc"
+	"causeway/clustermesh/peering/nodepoll"
 	"causeway/clustermesh/peering/peercheck"
 	"causeway/clustermesh/peering/peerstore"
 	"causeway/clustermesh/peering/records"
@@ -22,8 +26,19 @@ import (
 	"causeway/identity"
 	"causeway/identity/pki"
 	"causeway/internal/problem"
+	"causeway/internal/wait/rtt"
 	"causeway/kvstore/etcd"
 	"causeway/tunnel/transit"
+)
+
+const (
+	// requestTimeout limits a request to a peer.
+	requestTimeout = 3 * time.Second
+	// maintenanceTrips covers a request to a peer, and the probes or further
+	// requests that follow from it.
+	maintenanceTrips = 3 * rtt.Request
+	// maxVerifyTimeout limits a round of checks requested by a peer, at any distance.
+	maxVerifyTimeout = 100 * time.Second
 )
 
 // Service serves the peering API on a node and runs locally requested peering
@@ -39,12 +54,12 @@ type Service struct {
 	holders      *holderDirectory
 	holderClient *holderClient
 	records      *peerstore.Store
-	nodes        *nodePoller
+	nodes        *nodepoll.Poller
 	tokens       *tokens.Store
-	client       *peerClient
+	client       *peerclient.Client
 	flows        *nodelink.FlowClient
-	renewer      *renewer
-	locator      *locator
+	renewer      *renewal.Scheduler
+	locator      *locate.Locator
 	rings        *ringUpdater
 	rotator      *keyRotator
 	connector    *connector
@@ -80,11 +95,13 @@ func newService(cfg Config, r role) *Service {
 
 	s := &Service{Config: cfg, role: r}
 	c := &s.Config // callers may still set fields before Run
-	s.network = peernet.New(&c.Env, cfg.Dial, func(ctx context.Context) (*transit.Proxy, error) { return transitProxyOf(ctx, r) })
+	s.network = peernet.New(&c.Env, cfg.Dial, func(ctx context.Context) (*transit.Proxy, error) {
+		return transitProxyOf(ctx, r)
+	})
 	s.network.ProbedRTT = c.probedRTT
 	s.network.DialTransit = r.dialTransit
 	s.auth = &nodelink.Authenticator{
-		Self: c.Self, Credentials: r.credentials, LookupNode: r.lookupNode,
+		Self: c.Self, Credentials: r.Credentials, LookupNode: r.lookupNode,
 		Follows: func(cluster, user string) bool { return c.Follows != nil && c.Follows(cluster, user) },
 		Now:     func() time.Time { return c.Now() },
 	}
@@ -92,21 +109,22 @@ func newService(cfg Config, r role) *Service {
 	s.Keys = GossipKeys{role: r, holders: s.holders}
 	s.holderClient = newHolderClient(c, s.network, s.auth, s.holders)
 	s.records = &peerstore.Store{
-		Env: &c.Env, Authority: r.authority, Seal: r.seal,
+		Env: &c.Env, Authority: r.Authority, Seal: r.Seal,
 		OpenAdmin: func(ctx context.Context, ca *pki.Authority) (peerstore.Administrator, error) {
 			return c.Administer(ctx, ca)
 		},
 	}
-	s.nodes = &nodePoller{Config: c, auth: s.auth, network: s.network}
+	s.nodes = &nodepoll.Poller{Env: &c.Env, Auth: s.auth, Network: s.network, Members: c.members}
 	s.Decisions = &Decisions{Config: c, role: r, records: s.records, nodes: s.nodes, memory: peerstore.NewMemory()}
-	s.Decisions.collect = s.nodes.collectIntents
+	s.Decisions.collect = s.nodes.CollectIntents
 	s.tokens = &tokens.Store{Env: &c.Env}
-	s.client = &peerClient{
-		Config: c, network: s.network, auth: s.auth, keys: r, node: r, handleRejection: r.handleRejection,
+	s.client = &peerclient.Client{
+		Env: &c.Env, Network: s.network, Auth: s.auth, Known: c.known,
+		ProofCert: r.ProofCert, DialTransit: r.dialTransit, HandleRejection: r.handleRejection,
 	}
 	s.flows = &nodelink.FlowClient{Auth: s.auth, Dialer: s.network.Dialer(s.network.DialTCP), Open: openFlows}
-	s.renewer = &renewer{Config: c, network: s.network, records: s.records, request: r.renew}
-	s.locator = &locator{Config: c, records: s.records, client: s.client, network: s.network}
+	s.renewer = &renewal.Scheduler{Env: &c.Env, Network: s.network, Records: s.records, Request: r.renew}
+	s.locator = &locate.Locator{Env: &c.Env, Records: s.records, Client: s.client, Network: s.network}
 	s.rings = &ringUpdater{Config: c, records: s.records, client: s.client, node: r}
 	s.connector = &connector{
 		keys: r, node: r, network: s.network, records: s.records, tokens: s.tokens, client: s.client,
@@ -119,7 +137,7 @@ func newService(cfg Config, r role) *Service {
 	s.connector.merger = s.merger
 	s.rotator = &keyRotator{Config: c, records: s.records, client: s.client, rings: s.rings, merger: s.merger}
 	s.disconnector = &disconnector{
-		Config: c, records: s.records, client: s.client, decisions: s.Decisions, notifyTimeout: notifyTimeout,
+		Config: c, node: r, records: s.records, client: s.client, decisions: s.Decisions, notifyTimeout: notifyTimeout,
 	}
 	s.paths = &pathChanger{Config: c, node: r, nodes: s.nodes, records: s.records, client: s.client}
 	s.api = &server{
@@ -136,7 +154,7 @@ func newService(cfg Config, r role) *Service {
 func (s *Service) Run(ctx context.Context, listener net.Listener) error {
 	defer s.flows.Close()
 	tasks, ctx := errgroup.WithContext(ctx)
-	tasks.Go(func() error { return s.renewer.runRechecks(ctx) })
+	tasks.Go(func() error { return s.renewer.RunRechecks(ctx) })
 	tasks.Go(func() error { return s.role.run(ctx, s, listener) })
 	return tasks.Wait()
 }
@@ -144,24 +162,24 @@ func (s *Service) Run(ctx context.Context, listener net.Listener) error {
 // Authority returns this cluster's CA, loading it from the local etcd if
 // necessary. On a node with its own credentials it returns [castore.ErrNoCAKey].
 func (s *Service) Authority(ctx context.Context) (*pki.Authority, error) {
-	return s.role.authority(ctx)
+	return s.role.Authority(ctx)
 }
 
 // ServingCert returns this node's peering API server certificate, or nil if
 // none has been needed yet.
 func (s *Service) ServingCert() *x509.Certificate {
-	return s.role.servingCert()
+	return s.role.ServingCert()
 }
 
 // SignServer has the CA holder sign a CSR for a server on this node. It returns
 // the certificate and the CA's, as PEM. The certificate covers those of hosts that
 // [Holder] allows.
 func (s *Service) SignServer(ctx context.Context, request []byte, hosts []string) (cert, ca []byte, err error) {
-	own, _, err := s.role.credentials()
+	own, _, err := s.role.Credentials()
 	if err != nil {
 		return nil, nil, err
 	}
-	err = s.holderClient.call(ctx, methodSign, signCall{request, hosts}, rpc.Into(&cert))
+	err = s.holderClient.call(ctx, rpc.MethodSign, signCall{request, hosts}, rpc.Into(&cert))
 	return cert, pki.EncodeCert(own), err
 }
 
@@ -171,7 +189,8 @@ func (s *Service) CreateToken(ctx context.Context, o tokens.Options) (tokens.Tok
 		o.TTL = tokens.DefaultTTL
 	}
 	if o.TTL < tokens.MinTTL || o.TTL > tokens.MaxTTL {
-		return tokens.Token{}, fmt.Errorf("invalid token TTL %s: must be between %s and %s", o.TTL, tokens.MinTTL, tokens.MaxTTL)
+		return tokens.Token{}, fmt.Errorf("invalid token TTL %s: must be between %s and %s",
+			o.TTL, tokens.MinTTL, tokens.MaxTTL)
 	}
 	if err := s.records.CheckEnforceable(ctx, o.Scope); err != nil {
 		return tokens.Token{}, err
@@ -229,14 +248,14 @@ func (s *Service) Disconnect(ctx context.Context, name string, force bool) (Disc
 // Renew requests a new client certificate from a peer and saves it in the
 // peer's record.
 func (s *Service) Renew(ctx context.Context, name string) error {
-	return s.renewer.renew(ctx, name)
+	return s.renewer.Renew(ctx, name)
 }
 
 // Problems returns a problem for each peer at which this cluster's
 // certificate could not be renewed. With node credentials it also reports a
 // missing CA holder and an unfinished rotation of the gossip keys.
 func (s *Service) Problems() (all problem.List) {
-	return append(s.renewer.problems(), s.role.problems()...)
+	return append(s.renewer.Problems(), s.role.problems()...)
 }
 
 // Relocate queries a peer's endpoints and updates its record if they have
@@ -267,21 +286,10 @@ func (s *Service) FinishRestore(ctx context.Context) error {
 	return s.records.FinishRestore(ctx)
 }
 
-// Ask requests a peer's view of the connection. It returns ErrLeft if the peer
-// has disconnected this cluster.
-func (s *Service) Ask(ctx context.Context, peer records.Peer) (report Report, err error) {
-	return s.client.requestReport(ctx, peer)
-}
-
 // AskChecks asks a peer to run each connectivity check against this cluster
 // once, and passes the results to report.
 func (s *Service) AskChecks(ctx context.Context, peer records.Peer, report func(peercheck.Check)) error {
-	return s.client.requestNode(ctx, peer, func(l *rpc.Link) error { return s.client.remoteVerify(ctx, l, false, report) })
-}
-
-// AskPolicy sends a network policy query to a peer.
-func (s *Service) AskPolicy(ctx context.Context, peer records.Peer, question []byte) (answer []byte, err error) {
-	return s.client.requestPolicy(ctx, peer, question)
+	return s.client.RequestNode(ctx, peer, func(l *rpc.Link) error { return s.client.RemoteVerify(ctx, l, false, report) })
 }
 
 // AskNodeFlows sends a flow request to an agent of this cluster, at host:port,
@@ -296,7 +304,7 @@ func (s *Service) AskNodeFlows(
 // AskPeerFlows is AskNodeFlows for a peer, any of whose agents responds.
 func (s *Service) AskPeerFlows(ctx context.Context, p records.Peer, request []byte, receive func(item []byte) error) error {
 	dial := func(ctx context.Context, options ...grpc.DialOption) (*nodelink.Conn, error) {
-		return s.client.dialFlows(ctx, p, options...)
+		return s.client.DialFlows(ctx, p, options...)
 	}
 	return s.flows.ReadPeer(ctx, p.User+" "+p.Name(), s.RTT(p.Name()), request, receive, dial)
 }
@@ -310,7 +318,7 @@ func (s *Service) DialEtcdProxy(ctx context.Context, node, endpoint string) (net
 // StoreDialer returns the dialer for a peer's etcd. It remains valid while the
 // record's path does not change.
 func (s *Service) StoreDialer(p records.Peer) DialFunc {
-	return s.network.Measured(p.Name(), s.client.dialerOf(p, ServiceStore))
+	return s.network.Measured(p.Name(), s.client.DialerOf(p, peerclient.ServiceStore))
 }
 
 // RTT returns the round-trip time to a peer, or 0 if none has been measured.

@@ -14,7 +14,10 @@ import (
 
 	"causeway/clustermesh/internal/nodelink"
 	"causeway/clustermesh/peering/declaration"
+	"causeway/clustermesh/peering/internal/hostport"
+	"causeway/clustermesh/peering/internal/peerclient"
 	"causeway/clustermesh/peering/internal/rpc"
+	"causeway/clustermesh/peering/nodepoll"
 	"causeway/clustermesh/peering/peercheck"
 	"causeway/clustermesh/peering/peerstore"
 	"causeway/clustermesh/peering/preflight"
@@ -45,7 +48,7 @@ func (s *Service) SetPath(ctx context.Context, name string, o PathOptions, repor
 	if err := errors.Join(validate.Name("cluster", name), o.Path.Check()); err != nil {
 		return err
 	}
-	if _, err := s.role.authority(ctx); err != nil {
+	if _, err := s.role.Authority(ctx); err != nil {
 		return err
 	}
 	if _, err := s.Store.Get(ctx, declaredPrefix+name); err == nil && o.declaration == nil {
@@ -71,9 +74,9 @@ func (s *Service) SetPath(ctx context.Context, name string, o PathOptions, repor
 type pathChanger struct {
 	*Config
 	node    nodeAccess
-	nodes   *nodePoller
+	nodes   *nodepoll.Poller
 	records *peerstore.Store
-	client  *peerClient
+	client  *peerclient.Client
 	// declared returns the path that a peer's Declaration asks for. It may be nil.
 	declared func(ctx context.Context, peer string) records.PathChoice
 }
@@ -106,7 +109,7 @@ func (c *pathSwitch) plan(ctx context.Context, name string) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
 	var resp *rpc.PathPlanResponse
-	err = c.client.request(ctx, c.peer, func(l *rpc.Link) (err error) {
+	err = c.client.Request(ctx, c.peer, func(l *rpc.Link) (err error) {
 		resp, err = rpc.NewPathChangesClient(l.GRPC).Plan(ctx, &rpc.PathPlanRequest{})
 		return err
 	})
@@ -188,7 +191,7 @@ func (c *pathSwitch) applyDeclarations(theirs records.PathChoice) error {
 	}
 	o.Path = path
 	if o.declaration != nil {
-		c.other.Exposure.Transit = merged(o.declaration.TransitAddresses(), c.other.Exposure.Transit)
+		c.other.Exposure.Transit = hostport.Merged(o.declaration.TransitAddresses(), c.other.Exposure.Transit)
 	}
 	return nil
 }
@@ -302,16 +305,17 @@ func (c *pathSwitch) prepare(ctx context.Context, id string, to records.PathChoi
 		return c.peer, err
 	}
 	req := &rpc.PathStepRequest{
-		Step: rpc.PathStepRequest_PREPARE, Id: id, Side: c.own.PathMessage(to), From: string(from), LinkKey: transitKeyOf(key),
+		Step: rpc.PathStepRequest_PREPARE, Id: id, Side: c.own.PathMessage(to),
+		From: string(from), LinkKey: transitKeyOf(key),
 	}
 	return p, c.onLink(ctx, c.peer, func(l *rpc.Link) error {
 		return c.stepAndVerify(ctx, l, req, StagePreflight, func() (records.Peer, error) { return p, nil })
 	})
 }
 
-// onLink is peerClient.call, but leaves the errors of use as they are.
+// onLink is [peerclient.Client.Call], but leaves the errors of use as they are.
 func (c *pathSwitch) onLink(ctx context.Context, p records.Peer, use func(*rpc.Link) error) (err error) {
-	failed := c.client.call(ctx, p, func(l *rpc.Link) error {
+	failed := c.client.Call(ctx, p, func(l *rpc.Link) error {
 		err = use(l)
 		return nil
 	})
@@ -374,13 +378,13 @@ func (c *pathChanger) verify(
 
 // checkNodesFollow rejects a change that would leave a live node on the old path.
 func (c *pathChanger) checkNodesFollow(ctx context.Context, p records.Peer) error {
-	f, err := c.nodes.await(ctx, p.Name(), p.Applied(), followTimeout)
+	f, err := c.nodes.Await(ctx, p.Name(), p.Applied(), nodepoll.FollowTimeout)
 	if err != nil || f.Err() == nil {
 		return err
 	}
 	for node := range f.Lagging {
 		// The peer gets this error, and must not learn a scope.
-		if why := f.Lagging[node]; why != agentSilent && why != unregistered {
+		if why := f.Lagging[node]; why != nodepoll.AgentSilent && why != nodepoll.Unregistered {
 			f.Lagging[node] = "its agent is behind"
 		}
 	}
@@ -471,7 +475,7 @@ func (c *pathSwitch) commit(ctx context.Context, l *rpc.Link, p records.Peer) er
 func (c *pathSwitch) rollBack(ctx context.Context, p records.Peer, id string) {
 	c.info(StageUndo, "returning to the %s path", c.peer.Choice())
 	var both sync.WaitGroup
-	ctx, cancel := c.client.network.WithTimeout(context.WithoutCancel(ctx), p.Name(), rollbackTimeout, rtt.Request)
+	ctx, cancel := c.client.Network.WithTimeout(context.WithoutCancel(ctx), p.Name(), rollbackTimeout, rtt.Request)
 	defer cancel()
 	if p.Changing(id) {
 		both.Go(func() {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"causeway/clustermesh/peering/addressplan"
+	"causeway/clustermesh/peering/nodepoll"
 	"causeway/clustermesh/peering/preflight"
 	"causeway/clustermesh/peering/records"
 	"causeway/identity"
@@ -88,7 +89,7 @@ func (s *podIPSwitch) run(ctx context.Context, steps int) error {
 	}
 	want := p.Applied()
 	want.RealIPs = &p.RealIPs
-	f, err := s.nodes.await(ctx, s.peer, want, followTimeout)
+	f, err := s.nodes.Await(ctx, s.peer, want, nodepoll.FollowTimeout)
 	if err != nil {
 		return err
 	}
@@ -136,7 +137,9 @@ func (s *podIPSwitch) plan(ctx context.Context, p records.Peer, steps int) (reco
 	if err := p.CheckAliases(); err != nil {
 		return p, err
 	}
-	plan, err := s.local.addressPlanFor(ctx, preflight.Side{Info: p.Cluster, Store: p.StoreEndpoints, Endpoints: p.Endpoints})
+	plan, err := s.local.addressPlanFor(ctx, preflight.Side{
+		Info: p.Cluster, Store: p.StoreEndpoints, Endpoints: p.Endpoints,
+	})
 	if err == nil {
 		// Connections are no evidence here: those that bypass the mesh reach these very pods.
 		err = s.local.addNodeNetworks(ctx, plan, p.Cluster, false, decisionWait)

@@ -6,18 +6,23 @@ import (
 	"fmt"
 	"slices"
 
+	"causeway/internal/helmvalues"
+	"causeway/k8s/install/internal/accesscontrols"
+	"causeway/k8s/install/internal/csidriver"
 	"causeway/k8s/install/internal/detect"
+	"causeway/k8s/install/internal/etcdstore"
 	"causeway/k8s/install/internal/naming"
+	"causeway/k8s/install/internal/preflight"
 	"causeway/k8s/install/options"
 )
 
 // The CLI and the chart's setup Job change an installation in the same steps:
 //
-//	CheckVersion  rejects an installation that is too old to change
-//	Plan          completes the options from the cluster
-//	CheckCluster  runs the preflight checks, which the user may skip
-//	admit         runs the checks that cannot be skipped
-//	prepareStore  does for etcd what applying the objects cannot
+//	CheckVersion       rejects an installation that is too old to change
+//	Plan               completes the options from the cluster
+//	CheckCluster       runs the preflight checks, which the user may skip
+//	admit              runs the checks that cannot be skipped
+//	etcdstore.Prepare  does for etcd what applying the objects cannot
 //
 // Only the last one modifies the cluster. [Cluster.Install] or Helm then applies
 // the objects. In each step, has is nil for a new installation.
@@ -28,8 +33,8 @@ import (
 func (c *Cluster) Plan(ctx context.Context, has, o *options.Options, p options.Planning) (f detect.Findings, err error) {
 	var warnings []string
 	listed := o.Etcd.Nodes
-	chosen := p.KeepMembers || choosesMembers(o, has)
-	small, err := c.fitStore(ctx, has, o)
+	chosen := p.KeepMembers || etcdstore.ChoosesMembers(o, has)
+	small, err := etcdstore.Fit(ctx, c.api, has, o)
 	if err != nil {
 		return f, err
 	}
@@ -41,12 +46,13 @@ func (c *Cluster) Plan(ctx context.Context, has, o *options.Options, p options.P
 			return f, err
 		}
 		if !p.SkipChecks && o.ClusterID != 0 && o.ClusterID != has.ClusterID {
-			return f, fmt.Errorf("--cluster-id: cannot change the installed value %d to %d: peers and running pods' "+
-				"identities use the ID; 0 lets the cluster pick a free one when it connects, "+
-				"and --check=false proceeds anyway", has.ClusterID, o.ClusterID)
+			return f, fmt.Errorf("%s: cannot change the installed value %d to %d: "+
+				"peers and running pods' identities use the ID; "+
+				"0 lets the cluster pick a free one when it connects, and %s proceeds anyway",
+				helmvalues.Name("cluster-id"), has.ClusterID, o.ClusterID, helmvalues.Setting("check", false))
 		}
 		if !p.SkipChecks {
-			f.Warnings, err = c.CheckAgentChange(ctx, *has, *o, p.SkipVirtual)
+			f.Warnings, err = c.preflight.CheckAgentChange(ctx, *has, *o, p.SkipVirtual)
 		}
 		// Values that no longer set a port get the one that a new release would.
 		unset := (has.VXLANPort != 0 && o.VXLANPort == 0) || (len(has.Ports.WireGuard) > 0 && len(o.Ports.WireGuard) == 0)
@@ -55,7 +61,7 @@ func (c *Cluster) Plan(ctx context.Context, has, o *options.Options, p options.P
 		}
 	} else {
 		if !p.SkipChecks {
-			if warnings, err = c.CheckPlatform(ctx, *o, p.SkipVirtual); err != nil {
+			if warnings, err = c.preflight.CheckPlatform(ctx, *o, p.SkipVirtual); err != nil {
 				return f, err
 			}
 		}
@@ -91,17 +97,17 @@ func (c *Cluster) Plan(ctx context.Context, has, o *options.Options, p options.P
 	}
 	// Do not ask for settings that are missing only because the mode is wrong.
 	if has == nil && !p.SkipChecks && (err != nil || len(o.PodCIDRs) == 0) {
-		if wrongMode := c.preflight.of(nil).checkNetwork(ctx, *o); errors.Is(wrongMode, errSecondPlugin) {
+		if wrongMode := c.preflight.Of(nil).CheckNetwork(ctx, *o); errors.Is(wrongMode, preflight.ErrSecondPlugin) {
 			return f, wrongMode
 		}
 		if err == nil {
-			err = c.preflight.checkPodCIDRSource(ctx, *o)
+			err = c.preflight.CheckPodCIDRSource(ctx, *o)
 		}
 	}
 	if err != nil || has != nil || o.Release != "" {
 		return f, err
 	}
-	return f, c.PlaceStore(ctx, o)
+	return f, etcdstore.Place(ctx, c.api, o)
 }
 
 // detectForChart is Detect for a release. The pods' specs are rendered already,
@@ -130,13 +136,13 @@ func (c *Cluster) admit(ctx context.Context, has *options.Options, o options.Opt
 		return err
 	}
 	if o.NodeCIDRs.Allocate && c.api.OlderThan(ctx, naming.AdmissionSince) {
-		return fmt.Errorf("--allocate-node-cidrs requires Kubernetes %s or later, "+
-			"whose admission policies limit the controller's access to Nodes", naming.AdmissionSince)
+		return fmt.Errorf("%s requires Kubernetes %s or later, whose admission policies limit the controller's "+
+			"access to Nodes", helmvalues.Setting("allocate-node-cidrs", true), naming.AdmissionSince)
 	}
-	if err := c.preflight.checkMonitoring(ctx, o); err != nil {
+	if err := c.preflight.CheckMonitoring(ctx, o); err != nil {
 		return err
 	}
-	if err := c.preflight.checkNoUninstall(ctx, o.Namespace); err != nil {
+	if err := c.preflight.CheckNoUninstall(ctx, o.Namespace); err != nil {
 		return err
 	}
 	driver := ""
@@ -144,13 +150,19 @@ func (c *Cluster) admit(ctx context.Context, has *options.Options, o options.Opt
 		if err := has.CheckChange(&o); err != nil {
 			return err
 		}
-		if err := c.api.checkGatewayRemoval(ctx, *has, o); err != nil {
+		if err := accesscontrols.CheckGatewayRemoval(ctx, c.api, *has, o); err != nil {
 			return err
 		}
 		driver = has.WorkloadIdentity.DriverName()
 	}
-	if err := c.api.checkDriverChange(ctx, driver, o.WorkloadIdentity.DriverName()); err != nil {
+	if err := csidriver.CheckChange(ctx, c.api, driver, o.WorkloadIdentity.DriverName()); err != nil {
 		return err
 	}
-	return c.api.checkStoreData(ctx, o)
+	return etcdstore.CheckData(ctx, c.api, o)
+}
+
+// CheckCluster runs preflight checks for the options and returns all failures
+// together.
+func (c *Cluster) CheckCluster(ctx context.Context, o options.Options) error {
+	return c.preflight.CheckCluster(ctx, o)
 }

@@ -22,30 +22,10 @@ import (
 	"causeway/k8s/install/internal/detect"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/sweep"
-	"causeway/k8s/install/options"
 	"causeway/k8s/install/progress"
 	"causeway/k8s/watch"
 	"causeway/lb"
 )
-
-// checkCiliumMCS accepts Cilium's MCS-API only in standby, where agents yield to it.
-func (pf preflight) checkCiliumMCS(ctx context.Context, o options.Options, a *detect.CiliumAgents) error {
-	if !watch.CiliumEnables(cilium.MCSKey, a.Config, corev1.PodSpec{}) {
-		return nil
-	}
-	if !o.Standby {
-		return fmt.Errorf("%s has %s. %s", a, cilium.MCSKey, cilium.MCSAdvice)
-	}
-
-	_, err := pf.api.Core.Get().AbsPath("/apis", v1beta1.GroupVersion.String()).DoRaw(ctx)
-	if apierrors.IsNotFound(err) {
-		return fmt.Errorf("%s has %s, but the cluster does not serve %s, which Causeway needs to take it over: "+
-			"upgrade Cilium to 1.20, or the MCS-API's CRDs to 0.5", a, cilium.MCSKey, v1beta1.GroupVersion)
-	} else if err != nil {
-		return fmt.Errorf("the API server %s: discover %s: %w", pf.api.Host, v1beta1.GroupVersion, err)
-	}
-	return nil
-}
 
 // CiliumOperator is what Cilium's operator writes for ClusterMesh, for "clustermesh migrate mesh".
 type CiliumOperator struct {
@@ -56,7 +36,7 @@ type CiliumOperator struct {
 	// Imports has the ServiceImports that are Cilium's, or still have its derived Service.
 	Imports []CiliumImport
 
-	api *apiClient
+	api *kube.Client
 }
 
 // CiliumImport is a ServiceImport that Cilium has created.
@@ -149,7 +129,7 @@ func describeImport(o *v1beta1.ServiceImport, services map[lb.Name]*corev1.Servi
 }
 
 func (m *CiliumOperator) eachImport(ctx context.Context, visit sweep.Visitor) error {
-	return sweep.New(m.api.Client, nil).Each(ctx, sweep.Query{Kind: kinds.Named(v1beta1.ServiceImportKindName)}, visit)
+	return sweep.New(m.api, nil).Each(ctx, sweep.Query{Kind: kinds.Named(v1beta1.ServiceImportKindName)}, visit)
 }
 
 // Release marks Cilium's ServiceImports as Causeway's, whose leader then adopts them.
@@ -185,7 +165,7 @@ func (m *CiliumOperator) Release(ctx context.Context) error {
 // headless derived Services, and its EndpointSlices of exported and remote pods. It leaves
 // them behind even when ClusterMesh is disabled. Causeway has its own.
 func (m *CiliumOperator) RemoveStale(ctx context.Context) error {
-	s := sweep.New(m.api.Client, func(progress.Step) {})
+	s := sweep.New(m.api, func(progress.Step) {})
 	services := sweep.Query{Kind: kinds.Named("Service"), Labels: v1beta1.LabelServiceName}
 	copies := sweep.Query{
 		Kind:   kinds.Named("EndpointSlice"),

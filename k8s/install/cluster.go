@@ -7,34 +7,35 @@ import (
 	"causeway/k8s/install/internal/crds"
 	"causeway/k8s/install/internal/detect"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/internal/preflight"
+	"causeway/k8s/install/internal/rollout"
+	"causeway/k8s/install/internal/uninstall"
 )
 
 // Cluster is a client for a Kubernetes cluster's API server.
 type Cluster struct {
-	api       *apiClient
-	detector  detect.Detector
-	preflight *preflight // a pointer keeps Cluster comparable
-	crds      crds.Manager
-	rollouts  rolloutWaiter
+	api         *kube.Client
+	detector    detect.Detector
+	preflight   *preflight.Checker // a pointer keeps Cluster comparable
+	crds        crds.Manager
+	rollouts    rollout.Waiter
+	uninstaller uninstall.Uninstaller
 }
 
 // Open returns a client without connecting.
 func Open(cfg *rest.Config) (*Cluster, error) {
-	client, err := kube.Open(cfg)
+	api, err := kube.Open(cfg)
 	if err != nil {
 		return nil, err
 	}
 
-	api := &apiClient{client}
-	det := detect.New(client)
-	return &Cluster{
-		api: api, detector: det, preflight: &preflight{api, det, api.installed}, crds: crds.NewManager(client),
-		rollouts: rolloutWaiter{api},
-	}, nil
+	c := &Cluster{
+		api: api, detector: detect.New(api), crds: crds.NewManager(api), rollouts: rollout.NewWaiter(api),
+		uninstaller: uninstall.New(api),
+	}
+	c.preflight = preflight.New(api, c.installedIfAny)
+	return c, nil
 }
-
-// apiClient adds the operations that know an installation's objects, or report Steps.
-type apiClient struct{ *kube.Client }
 
 // ClusterNameOf returns the default cluster name for a kubeconfig context. For
 // the contexts that aws, eksctl and gcloud write, it is the name of the cloud's

@@ -13,19 +13,21 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"causeway/internal/helmvalues"
 	"causeway/internal/installopt"
 	"causeway/internal/version"
 	"causeway/internal/wait"
 	"causeway/k8s/install/internal/chart"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/podstatus"
+	"causeway/k8s/install/internal/rollout"
 	"causeway/k8s/install/options"
 	"causeway/k8s/install/progress"
 )
 
-// pullPatience covers the kubelet's retries after 10 s and 30 s, so that a registry's
+// pullTimeout covers the kubelet's retries after 10 s and 30 s, so that a registry's
 // brief failure does not reject an image.
-const pullPatience = 35 * time.Second
+const pullTimeout = 35 * time.Second
 
 // podDeadline is that of the check's pod, and includes the time to pull its image.
 const podDeadline = 4 * time.Minute
@@ -63,28 +65,29 @@ func (c *Cluster) CheckUpgradeImage(
 	report(progress.Step{Object: "image " + o.Image, Did: progress.Waiting, Text: "running it in a test pod"})
 	bounded, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	found, err := c.api.imageVersion(bounded, o)
+	found, err := c.imageVersion(bounded, o)
 
 	switch {
 	case ctx.Err() != nil:
 		return ImageCheck{}, ctx.Err()
 	case errors.Is(err, errBrokenImage):
-		return ImageCheck{}, fmt.Errorf("%w; nothing was changed, and --check=false proceeds anyway", err)
+		return ImageCheck{}, fmt.Errorf("%w; nothing was changed, and %s proceeds anyway",
+			err, helmvalues.Setting("check", false))
 	case errors.Is(err, errNoVersion):
-		return ImageCheck{}, fmt.Errorf("%w, so it is not Causeway %s or later: pass another with --image",
-			err, version.Previous)
+		return ImageCheck{}, fmt.Errorf("%w, so it is not Causeway %s or later: pass another with %s",
+			err, version.Previous, helmvalues.Name("image"))
 	case err != nil:
 		return ImageCheck{Warning: err.Error()}, nil
 	}
 
 	if !version.IsSupported(found) {
-		return ImageCheck{}, fmt.Errorf("the image %s is version %s: pass one of %s or later with --image",
-			o.Image, found, version.Previous)
+		return ImageCheck{}, fmt.Errorf("the image %s is version %s: pass one of %s or later with %s",
+			o.Image, found, version.Previous, helmvalues.Name("image"))
 	}
 	release, _, _ := strings.Cut(found, "-") // A development build has its release's options.
 	if lacks := flagsNewerThan(&o, release); len(lacks) > 0 {
-		return ImageCheck{}, fmt.Errorf("the image %s is version %s, which lacks %s: pass a newer one with --image",
-			o.Image, found, strings.Join(lacks, ", "))
+		return ImageCheck{}, fmt.Errorf("the image %s is version %s, which lacks %s: pass a newer one with %s",
+			o.Image, found, strings.Join(lacks, ", "), helmvalues.Name("image"))
 	}
 	return ImageCheck{Version: found}, nil
 }
@@ -93,7 +96,7 @@ func (c *Cluster) CheckUpgradeImage(
 func flagsNewerThan(o *options.Options, target string) (flags []string) {
 	for _, option := range installopt.All {
 		if version.After(option.Since, target) && option.IsSet(o) {
-			flags = append(flags, "--"+option.Flag)
+			flags = append(flags, helmvalues.Name(option.Flag).String())
 		}
 	}
 	return flags
@@ -102,13 +105,13 @@ func flagsNewerThan(o *options.Options, target string) (flags []string) {
 // CheckRollbackImage runs the options' image in a pod, and returns its version. It
 // rejects all but the previous one: the tag may have been deleted or moved since the upgrade.
 func (c *Cluster) CheckRollbackImage(ctx context.Context, o options.Options) (string, error) {
-	found, err := c.api.imageVersion(ctx, o)
+	found, err := c.imageVersion(ctx, o)
 	if err != nil && !errors.Is(err, errNoVersion) {
-		return "", fmt.Errorf("%w; --check=false proceeds anyway", err)
+		return "", fmt.Errorf("%w; %s proceeds anyway", err, helmvalues.Setting("check", false))
 	}
 
 	if !version.IsPrevious(found) {
-		fix := "pass that version's image with --image"
+		fix := fmt.Sprintf("pass that version's image with %s", helmvalues.Name("image"))
 		if o.Release != "" {
 			fix = "run helm upgrade with that version's chart, values and image"
 		}
@@ -118,13 +121,13 @@ func (c *Cluster) CheckRollbackImage(ctx context.Context, o options.Options) (st
 }
 
 // imageVersion has a pod print the version of the options' image.
-func (c *apiClient) imageVersion(ctx context.Context, o options.Options) (string, error) {
+func (c *Cluster) imageVersion(ctx context.Context, o options.Options) (string, error) {
 	pod, err := chart.ImageCheckPod(o)
 	if err != nil {
 		return "", err
 	}
 
-	pod, err = kube.Create(ctx, c, pod)
+	pod, err = kube.Create(ctx, c.api, pod)
 	if err != nil {
 		return "", fmt.Errorf("the image %s is not verified: create a pod: %w", o.Image, err)
 	}
@@ -133,7 +136,7 @@ func (c *apiClient) imageVersion(ctx context.Context, o options.Options) (string
 		defer cancel()
 		e := kube.OfKind("v1", "Pod")
 		e.SetNamespace(pod.Namespace)
-		_ = c.Resource(e).Delete(ctx, pod.Name, metav1.DeleteOptions{}) // Its deadline ends it anyway.
+		_ = c.api.Resource(e).Delete(ctx, pod.Name, metav1.DeleteOptions{}) // Its deadline ends it anyway.
 	}()
 
 	output, err := c.outputOf(ctx, pod.Namespace, pod.Name)
@@ -151,18 +154,18 @@ func (c *apiClient) imageVersion(ctx context.Context, o options.Options) (string
 }
 
 // outputOf waits until a pod has succeeded, and returns its log.
-func (c *apiClient) outputOf(ctx context.Context, namespace, name string) (string, error) {
+func (c *Cluster) outputOf(ctx context.Context, namespace, name string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, podDeadline)
 	defer cancel()
 
 	var firstFailedPull time.Time
 	for {
-		pod, err := kube.Get[corev1.Pod](ctx, c, namespace, name)
+		pod, err := kube.Get[corev1.Pod](ctx, c.api, namespace, name)
 		if err != nil {
 			return "", err
 		}
 		if pod.Status.Phase == corev1.PodSucceeded {
-			log, err := c.Core.Get().AbsPath("/api/v1/namespaces", namespace, "pods", name, "log").DoRaw(ctx)
+			log, err := c.api.Core.Get().AbsPath("/api/v1/namespaces", namespace, "pods", name, "log").DoRaw(ctx)
 			return string(log), err
 		}
 		if err := failureOf(pod); err != nil {
@@ -173,9 +176,9 @@ func (c *apiClient) outputOf(ctx context.Context, namespace, name string) (strin
 		if pullFailed && firstFailedPull.IsZero() {
 			firstFailedPull = time.Now()
 		}
-		expired := !wait.Sleep(ctx, pollInterval)
+		expired := !wait.Sleep(ctx, rollout.PollInterval)
 		switch {
-		case pullFailed && (expired || time.Since(firstFailedPull) > pullPatience):
+		case pullFailed && (expired || time.Since(firstFailedPull) > pullTimeout):
 			return "", fmt.Errorf("%w: %s", errBrokenImage, describePod(pod))
 		case expired:
 			return "", fmt.Errorf("%s: %w", describePod(pod), ctx.Err())

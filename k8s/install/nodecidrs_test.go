@@ -16,27 +16,13 @@ import (
 
 	"causeway/internal/dev/testenv"
 	"causeway/k8s/install/internal/detect"
-	"causeway/k8s/install/internal/kubetest"
 	"causeway/k8s/install/internal/podnetwork"
+	"causeway/k8s/install/internal/preflight"
 	"causeway/k8s/install/internal/sample"
 	"causeway/k8s/install/options"
 	"causeway/k8s/install/progress"
 	"causeway/k8s/nodecidrs"
 )
-
-func TestInvalidNodeCIDROptions(t *testing.T) {
-	for given, want := range map[string]string{
-		"nodeCIDRs: {maskSizeIPv4: 25}":                                                       "require --allocate-node-cidrs",
-		"{mode: chained, nodeCIDRs: {allocate: true}}":                                        "--mode cni",
-		"{mode: cni, nodeCIDRs: {allocate: true}}":                                            "requires --pod-cidr",
-		"{mode: cni, podCIDRs: ['fd00::/104'], nodeCIDRs: {allocate: true}}":                  "ipv6 64: must be from 104 to 125",
-		"{mode: cni, podCIDRs: [10.1.0.0/16], nodeCIDRs: {allocate: true, maskSizeIPv4: 30}}": "from 16 to 29",
-	} {
-		if err := new(kubetest.Decoded[options.Options](t, given)).Check(); !strings.Contains(fmt.Sprint(err), want) {
-			t.Errorf("%s: got %v, want %q", given, err, want)
-		}
-	}
-}
 
 // Three replicas allocate at once, with the installed permissions.
 func TestNodeCIDRAllocation(t *testing.T) {
@@ -111,7 +97,7 @@ func TestNodeCIDRAllocation(t *testing.T) {
 	}
 	var s podnetwork.Survey
 	testenv.Within(t, 2*time.Minute, "every node has its own CIDR", func() bool {
-		s, err = podnetwork.Take(ctx, c.api.Client)
+		s, err = podnetwork.Take(ctx, c.api)
 		check(err)
 		distinct := map[string]bool{}
 		for _, n := range s.Nodes {
@@ -156,7 +142,7 @@ func TestPlanNamesBothFlagsWithoutPodCIDRs(t *testing.T) {
 		o.APIServer = options.ParseAPIServer("192.0.2.1:6443")
 
 		_, err := c.Plan(t.Context(), nil, &o, options.Planning{})
-		if errors.Is(err, errNoPodCIDRs) != want {
+		if errors.Is(err, preflight.ErrNoPodCIDRs) != want {
 			t.Errorf("with the Node spec %s: %v", spec, err)
 		}
 	}

@@ -2,10 +2,15 @@ package install
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
+	"os"
 	"time"
 
+	"causeway/k8s/etcdkeeper/plan"
+	"causeway/k8s/install/internal/naming"
 	"causeway/k8s/install/internal/nodefiles"
+	"causeway/k8s/install/options"
 )
 
 // NodeFiles describes the files that an installation places on a node.
@@ -21,7 +26,7 @@ const (
 	// EnvPurge is set during an uninstall that also deletes the node's keys.
 	EnvPurge = "CAUSEWAY_PURGE"
 	// EnvRuntime is the name of the nodes' container runtime, if all have the same.
-	EnvRuntime = "CAUSEWAY_RUNTIME"
+	EnvRuntime = naming.EnvRuntime
 )
 
 // ErrNoNetwork means that the primary CNI plugin has not written its configuration.
@@ -78,4 +83,13 @@ func JoinChain(confDir string) error {
 // since that means it was uninstalled.
 func FollowConfig(ctx context.Context, confDir string, log *slog.Logger) {
 	nodefiles.FollowConfig(ctx, confDir, log)
+}
+
+// RemoveStoreData deletes this node's etcd data for the installation with the
+// given token. No member may be running.
+func RemoveStoreData(token string) error {
+	if !options.Matches(options.TokenPattern, token) {
+		return fmt.Errorf("--store-data %q is not an installation token of up to 64 letters, digits and hyphens", token)
+	}
+	return os.RemoveAll(plan.DataRoot + "/" + token)
 }

@@ -9,6 +9,7 @@ import (
 
 	"causeway/clustermesh/peering/declaration"
 	"causeway/internal/dev/testenv"
+	"causeway/k8s/install/internal/crds"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/progress"
 	"causeway/k8s/internal/peerings"
@@ -32,15 +33,15 @@ func TestPeeringOriginAndUninstall(t *testing.T) {
 	must(err)
 	quiet := func(progress.Step) {}
 	unexpected := func(s progress.Step) { t.Errorf("%+v", s) }
-	c.markPeeringsUninstalled(ctx, unexpected) // There is no CRD yet.
+	c.uninstaller.MarkPeeringsUninstalled(ctx, unexpected) // There is no CRD yet.
 
-	crd := peeringCRD()
+	crd := crds.Peering()
 	west := kube.OfKind(peerings.APIVersion, peerings.Kind)
 	west.SetName("west")
 	west.Object["spec"] = map[string]any{"secretRef": map[string]any{"name": "west"}}
 	create := func() declaration.Origin {
 		t.Helper()
-		must(c.api.apply(ctx, []kube.Entry{crd}, false, false, quiet))
+		must(c.api.Apply(ctx, []kube.Entry{crd}, false, false, quiet))
 		testenv.Eventually(t, "the Peering is created", func() bool {
 			_, err := c.api.Resource(west).Create(ctx, west.Unstructured, metav1.CreateOptions{})
 			return err == nil
@@ -50,16 +51,16 @@ func TestPeeringOriginAndUninstall(t *testing.T) {
 		return o
 	}
 	first := create()
-	must(c.api.delete(ctx, west, quiet))
+	must(c.api.Delete(ctx, west, quiet))
 	recreated := create()
-	must(c.api.delete(ctx, crd, quiet))
+	must(c.api.Delete(ctx, crd, quiet))
 	restored := create()
 	if first.Epoch == "" || first.EpochStart.IsZero() || recreated.Epoch != first.Epoch ||
 		recreated.UID == first.UID || restored.Epoch == first.Epoch {
 		t.Errorf("first %+v, recreated %+v, restored %+v", first, recreated, restored)
 	}
 
-	c.markPeeringsUninstalled(ctx, unexpected)
+	c.uninstaller.MarkPeeringsUninstalled(ctx, unexpected)
 	got, err := c.api.Resource(west).Get(ctx, "west", metav1.GetOptions{})
 	must(err)
 	conditions, _, _ := unstructured.NestedSlice(got.Object, "status", "conditions")

@@ -2,16 +2,18 @@ package install
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"net/url"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
-	"causeway/internal/helmvalues"
 	"causeway/k8s/install/internal/chart"
 	"causeway/k8s/install/internal/crds"
+	"causeway/k8s/install/internal/etcdstore"
 	"causeway/k8s/install/internal/kube"
+	"causeway/k8s/install/internal/uninstall"
 	"causeway/k8s/install/options"
 	"causeway/k8s/install/progress"
 )
@@ -32,10 +34,11 @@ type Preparation struct {
 // Prepare does for a Helm release what Install does besides applying objects.
 // It checks the values, repairs the installation, and creates what a chart cannot
 // render: the detected settings, the CA, which is random, and the CRDs that other
-// software may own. It is idempotent, and may run concurrently.
+// software may own. It is idempotent, and may run concurrently. Its messages name
+// Helm values if the caller has called helmvalues.WordForChart.
 func (c *Cluster) Prepare(ctx context.Context, p Preparation, report func(progress.Step)) error {
 	if p.Authority {
-		if err := c.api.checkAuthority(ctx, p.Namespace); kube.FromServer(err) {
+		if err := c.checkAuthority(ctx, p.Namespace); kube.FromServer(err) {
 			return err
 		} else if err != nil {
 			return fmt.Errorf("%w: %w", ErrRejected, err)
@@ -44,14 +47,12 @@ func (c *Cluster) Prepare(ctx context.Context, p Preparation, report func(progre
 	if p.Values == "" {
 		return c.createUnrendered(ctx, p, report)
 	}
-	err := c.prepareRelease(ctx, p, func(s progress.Step) {
-		s.Object, s.Text = helmvalues.Reword(s.Object), helmvalues.Reword(s.Text)
-		report(s)
-	})
-	if err != nil {
-		return helmError{err}
+
+	err := c.prepareRelease(ctx, p, report)
+	if _, unreachable := errors.AsType[*url.Error](err); unreachable {
+		return fmt.Errorf("%w; without kube-proxy, set apiServer.host to the API server's address", err)
 	}
-	return nil
+	return err
 }
 
 func (c *Cluster) prepareRelease(ctx context.Context, p Preparation, report func(progress.Step)) error {
@@ -67,7 +68,7 @@ func (c *Cluster) prepareRelease(ctx context.Context, p Preparation, report func
 	if err := keepAgentWrites(ctx, c.api, s.has, s.wanted, report); err != nil {
 		return err
 	}
-	if err := c.api.prepareStore(ctx, s.wanted, report); err != nil {
+	if err := etcdstore.Prepare(ctx, c.api, s.wanted, report); err != nil {
 		return err
 	}
 	if err := c.record(ctx, s.wanted, s.detected, report); err != nil {
@@ -89,7 +90,7 @@ func (c *Cluster) createUnrendered(ctx context.Context, p Preparation, report fu
 		return err
 	}
 	// kubectl owns their fields if the user has applied the output of "clustermesh crds".
-	if err := c.api.apply(ctx, crds, true, false, report); err != nil {
+	if err := c.api.Apply(ctx, crds, true, false, report); err != nil {
 		return err
 	}
 	if p.Gateway {
@@ -99,24 +100,11 @@ func (c *Cluster) createUnrendered(ctx context.Context, p Preparation, report fu
 		if crds, err = c.crds.GrantDefinitionToApply(ctx, report); err != nil {
 			return err
 		}
-		if err := c.api.apply(ctx, crds, false, false, report); err != nil {
+		if err := c.api.Apply(ctx, crds, false, false, report); err != nil {
 			return err
 		}
 	}
-	return c.api.deleteGatewayClass(ctx, report)
-}
-
-// deleteGatewayClass keeps a class that the user has created.
-func (c *apiClient) deleteGatewayClass(ctx context.Context, report func(progress.Step)) error {
-	class := chart.GatewayClass()
-	switch has, err := c.Resource(class).Get(ctx, class.GetName(), metav1.GetOptions{}); {
-	case apierrors.IsNotFound(err):
-	case err != nil:
-		return c.Explain(class, err)
-	case crds.InstalledByUs(has):
-		return c.delete(ctx, class, report)
-	}
-	return nil
+	return uninstall.DeleteGatewayClass(ctx, c.api, report)
 }
 
 // generateAuthority only ever creates the Secret, so the first writer wins.
@@ -136,19 +124,11 @@ func (c *Cluster) PrepareGateway(ctx context.Context, report func(progress.Step)
 	if err != nil {
 		return err
 	}
-	if err := c.api.apply(ctx, crds, false, false, report); err != nil {
+	if err := c.api.Apply(ctx, crds, false, false, report); err != nil {
 		return err
 	}
 	if err := c.crds.WaitForGatewayClassCRD(ctx); err != nil {
 		return err
 	}
-	return c.api.apply(ctx, []kube.Entry{chart.GatewayClass()}, false, false, report)
-}
-
-// StopGateway deletes the controller's Deployment and the GatewayClass.
-func (c *Cluster) StopGateway(ctx context.Context, namespace string, report func(progress.Step)) error {
-	if err := c.api.delete(ctx, controllerDeployment(namespace), report); err != nil {
-		return err
-	}
-	return c.api.delete(ctx, chart.GatewayClass(), report)
+	return c.api.Apply(ctx, []kube.Entry{chart.GatewayClass()}, false, false, report)
 }

@@ -46,7 +46,7 @@ func TestRoutePolicyResource(t *testing.T) {
 	quiet := func(progress.Step) {}
 	access, err := kube.Entries(slices.Concat([]runtime.Object{crds.OfKind(kinds.Named(routepolicy.Kind)).Unstructured}, controllerAccess(o)))
 	must(err)
-	must(c.api.apply(ctx, access, false, false, quiet))
+	must(c.api.Apply(ctx, access, false, false, quiet))
 	create := func(text string, options metav1.CreateOptions) error {
 		e := kube.Entry{Unstructured: &unstructured.Unstructured{}}
 		must(yaml.Unmarshal([]byte(text), &e.Object))
@@ -108,7 +108,7 @@ func TestRoutePolicyResource(t *testing.T) {
 	}
 
 	crd := access[0]
-	kept := c.keepUsed(ctx, []kube.Entry{crd}, kube.OfKind(routepolicy.APIVersion, routepolicy.Kind), quiet)
+	kept := c.uninstaller.KeepUsed(ctx, []kube.Entry{crd}, kube.OfKind(routepolicy.APIVersion, routepolicy.Kind), quiet)
 	if len(kept) > 0 {
 		t.Error("uninstall deletes the CRD, and the policy with it")
 	}
@@ -124,6 +124,6 @@ func TestRoutePolicyResource(t *testing.T) {
 		}
 	}
 	gone()
-	must(c.api.delete(ctx, crd, quiet))
+	must(c.api.Delete(ctx, crd, quiet))
 	gone()
 }

@@ -4,14 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/url"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"causeway/internal/helmvalues"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/naming"
+	"causeway/k8s/install/internal/rollout"
 	"causeway/k8s/install/options"
 	"causeway/k8s/install/progress"
 )
@@ -37,7 +36,7 @@ func (c *Cluster) checkRelease(ctx context.Context, p Preparation, report func(p
 	if err := c.CheckVersion(ctx, p.Namespace); err != nil {
 		return nil, err
 	}
-	has, d, err := c.api.released(ctx, p.Namespace)
+	has, d, err := c.released(ctx, p.Namespace)
 	if err != nil {
 		return nil, err
 	}
@@ -65,7 +64,7 @@ func (c *Cluster) checkRelease(ctx context.Context, p Preparation, report func(p
 		return nil, err
 	}
 	if !r.SkipChecks {
-		if err := c.preflight.of(has).checkCluster(ctx, *o); err != nil {
+		if err := c.preflight.Of(has).CheckCluster(ctx, *o); err != nil {
 			return nil, err
 		}
 	}
@@ -74,19 +73,6 @@ func (c *Cluster) checkRelease(ctx context.Context, p Preparation, report func(p
 	}
 	d.adopt(given, *o, true)
 	return &setup{has, *o, d}, nil
-}
-
-// helmError words an error for a Helm user, with values in place of flags.
-type helmError struct{ error }
-
-func (e helmError) Unwrap() error { return e.error }
-
-func (e helmError) Error() string {
-	text := helmvalues.Reword(e.error.Error())
-	if request := new(url.Error); errors.As(e.error, &request) {
-		text += "; without kube-proxy, set apiServer.host to the API server's address"
-	}
-	return text
 }
 
 // deleteFinishedJobs deletes the setup Jobs of earlier values. Helm leaves those
@@ -99,7 +85,7 @@ func (c *Cluster) deleteFinishedJobs(ctx context.Context, namespace string, repo
 		return fmt.Errorf("the API server %s: list Jobs: %w", c.api.Host, err)
 	}
 	for _, job := range jobs.Items {
-		if _, done, failed := jobProgress(&job); !done && failed == nil {
+		if _, done, failed := rollout.JobProgress(&job); !done && failed == nil {
 			continue
 		}
 		err := c.api.Resource(kind).Delete(ctx, job.GetName(),

@@ -16,9 +16,12 @@ import (
 	"k8s.io/client-go/rest"
 
 	"causeway/internal/dev/testenv"
+	"causeway/internal/helmvalues"
 	"causeway/k8s/etcdkeeper"
 	"causeway/k8s/etcdkeeper/plan"
 	"causeway/k8s/install/internal/chart"
+	"causeway/k8s/install/internal/crds"
+	"causeway/k8s/install/internal/etcdstore"
 	"causeway/k8s/install/internal/jsontree"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/sample"
@@ -76,6 +79,9 @@ func (r *releaseTest) apply(o options.Options, values string, hooks bool) string
 // setup runs the setup Job, which retries until its permissions are in effect.
 func (r *releaseTest) setup(o options.Options, values string) (steps stepLog, err error) {
 	r.Helper()
+	restore := helmvalues.WordForChart()
+	defer restore()
+
 	p := Preparation{
 		Namespace: o.Namespace, ClusterName: o.ClusterName, Authority: true, Release: "causeway",
 		Values: r.apply(o, values, true),
@@ -124,15 +130,15 @@ func (r *releaseTest) detected() string {
 func (r *releaseTest) startMembers(ready bool, members ...int) {
 	r.Helper()
 	// The chart leaves the replicas to Causeway's controller, which does not run here.
-	r.must(nil, patchObject(r.Context(), r.admin.api,
+	r.must(nil, kube.Patch(r.Context(), r.admin.api,
 		&appsv1.StatefulSet{Namespace: DefaultNamespace, Name: StoreName},
 		map[string]any{"spec": map[string]any{"replicas": 3}}))
 	pods := r.admin.CoreV1().Pods(DefaultNamespace)
 	for _, i := range members {
-		testenv.Within(r.T, time.Minute, memberName(i)+" is up to date", func() bool {
+		testenv.Within(r.T, time.Minute, plan.PodName(i)+" is up to date", func() bool {
 			set, err := r.admin.AppsV1().StatefulSets(DefaultNamespace).Get(r.Context(), StoreName, metav1.GetOptions{})
 			r.must(nil, err)
-			pod, err := pods.Get(r.Context(), memberName(i), metav1.GetOptions{})
+			pod, err := pods.Get(r.Context(), plan.PodName(i), metav1.GetOptions{})
 			if err != nil || set.Status.ObservedGeneration != set.Generation ||
 				pod.Labels[appsv1.StatefulSetRevisionLabel] != set.Status.UpdateRevision {
 				return false
@@ -151,20 +157,20 @@ func (r *releaseTest) startMembers(ready bool, members ...int) {
 // recordVoters plays the controller, which records the members that have joined.
 func (r *releaseTest) recordVoters() {
 	r.Helper()
-	store, err := r.admin.api.keeper(DefaultNamespace).Survey(r.Context())
+	store, err := etcdstore.Keeper(r.admin.api, DefaultNamespace).Survey(r.Context())
 	r.must(nil, err)
 	state := store.Record.State
 	for i := range state.Slots {
 		state.Slots[i].Role = plan.Voter
 	}
-	r.must(nil, patchObject(r.Context(), r.admin.api,
+	r.must(nil, kube.Patch(r.Context(), r.admin.api,
 		&corev1.ConfigMap{Namespace: DefaultNamespace, Name: etcdkeeper.StateName},
 		map[string]any{"data": map[string]string{"state.json": jsontree.Text(state)}}))
 }
 
 // addCalico makes the cluster look like one with Calico's VXLAN, without pod CIDRs.
 func (r *releaseTest) addCalico() {
-	r.must(nil, patchObject(r.Context(), r.admin.api, &corev1.Node{Name: "node1"},
+	r.must(nil, kube.Patch(r.Context(), r.admin.api, &corev1.Node{Name: "node1"},
 		map[string]any{"metadata": map[string]any{
 			"annotations": map[string]string{"projectcalico.org/IPv4VXLANTunnelAddr": "10.2.0.1"},
 		}}))
@@ -236,9 +242,10 @@ func TestSetupRecognizesPodsOfALostInstallation(t *testing.T) {
 	r := newReleaseTest(t)
 	r.upgrade(sample.Minimal(), "")
 
-	crd, err := r.admin.api.Resource(peeringCRD()).Get(t.Context(), peeringCRD().GetName(), metav1.GetOptions{})
+	crd, err := r.admin.api.Resource(crds.Peering()).Get(t.Context(), crds.Peering().GetName(), metav1.GetOptions{})
 	r.must(nil, err)
 	runningPod(t, r.admin, "web", "node1", false)
+	reinstall := options.Options{Namespace: DefaultNamespace, Release: "causeway", Mode: options.ModeCNI}
 	for offset, ours := range map[time.Duration]bool{time.Minute: true, -time.Minute: false} {
 		pod, err := r.admin.CoreV1().Pods("default").Get(t.Context(), "web", metav1.GetOptions{})
 		r.must(nil, err)
@@ -247,7 +254,7 @@ func TestSetupRecognizesPodsOfALostInstallation(t *testing.T) {
 			LastTransitionTime: metav1.NewTime(crd.GetCreationTimestamp().Add(offset)),
 		}}
 		r.must(r.admin.CoreV1().Pods("default").UpdateStatus(t.Context(), pod, metav1.UpdateOptions{}))
-		if err := r.admin.preflight.checkUnused(t.Context()); (err == nil) != ours {
+		if err := r.admin.preflight.Of(nil).CheckNetwork(t.Context(), reinstall); (err == nil) != ours {
 			t.Errorf("with a pod that started %v after the installation: %v", offset, err)
 		}
 	}

@@ -13,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/version"
 
 	"causeway/internal/cilium"
+	"causeway/internal/helmvalues"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/options"
 )
@@ -120,8 +121,20 @@ func (a *CiliumAgents) warnings(cluster string) []string {
 	}
 	if name := a.Config["cluster-name"]; name != "" && name != "default" && name != cluster {
 		warnings = append(warnings,
-			fmt.Sprintf("Cilium calls this cluster %q and Causeway %q, so they disagree about policies that select "+
-				"io.cilium.k8s.policy.cluster: use the same --cluster-name", name, cluster))
+			fmt.Sprintf("Cilium calls this cluster %q and Causeway %q, "+
+				"so they disagree about policies that select io.cilium.k8s.policy.cluster: use the same %s",
+				name, cluster, helmvalues.Name("cluster-name")))
 	}
 	return warnings
+}
+
+// MeshHandover returns the state of "clustermesh migrate mesh", and the ConfigMap that stores it.
+func (det Detector) MeshHandover(ctx context.Context, namespace string) (*corev1.ConfigMap, cilium.Handover, error) {
+	object, err := kube.Get[corev1.ConfigMap](ctx, det.api, namespace, cilium.HandoverName)
+	if err != nil {
+		return nil, cilium.Handover{}, fmt.Errorf("the API server %s: namespace %s: %w", det.api.Host, namespace, err)
+	}
+
+	state, err := cilium.ParseHandover(object.Data[cilium.HandoverKey])
+	return object, state, err
 }
