@@ -151,7 +151,7 @@ func TestChartIsTheInstallation(t *testing.T) {
 		"DNS": func(o *options.Options) { o.ClustersetDNS.Enabled = true },
 		"DNS at an address": func(o *options.Options) {
 			sample.WithWorkloads(o)
-			o.ClustersetDNS = options.ClustersetDNS{true, o.ServiceCIDRs[0].Addr().Next().String()}
+			o.ClustersetDNS = options.ClustersetDNS{Enabled: true, ClusterIP: o.ServiceCIDRs[0].Addr().Next().String()}
 		},
 		"UI": func(o *options.Options) {
 			o.UI.Enabled = true
@@ -183,7 +183,9 @@ func TestChartIsTheInstallation(t *testing.T) {
 			o.Transit = options.Transit{Service: "LoadBalancer", Annotations: map[string]string{"service.beta.kubernetes.io/aws-load-balancer-enable-tcp-udp-listener": "false"}}
 		},
 		"transit through a proxy": func(o *options.Options) {
-			o.Transit.TransitProxy = options.TransitProxy{"https://proxy.test:3128", ".corp.test,10.0.0.0/8", "login", "ca"}
+			o.Transit.TransitProxy = options.TransitProxy{
+				Proxy: "https://proxy.test:3128", NoProxy: ".corp.test,10.0.0.0/8", ProxySecret: "login", ProxyCASecret: "ca",
+			}
 		},
 		"transit on another port": func(o *options.Options) {
 			o.Transit.Service = "LoadBalancer"
