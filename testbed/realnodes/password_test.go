@@ -34,6 +34,7 @@ func TestPassword(t *testing.T) {
 		b.apply(c.Name, "password-policy.yaml", nil)
 	}
 	b.part("running pods", testPassword)
+	b.part("metrics", testMetricsStayInTheirCluster)
 
 	for _, c := range b.Clusters {
 		b.kubectl(c.Name, "rollout", "restart", "daemonset/pay")
