@@ -28,7 +28,7 @@ tasks:
       Needs only Go. Tests that need root or a missing tool are skipped and listed, with the apt
       command that enables them. With CI=true they fail instead. A run that fails keeps its logs.
 
-      Other packages, or arguments for go test:  go tool task test -- -run TestStore ./kvstore/etcd
+      Other packages, or arguments for go test:  go tool task test -- -run TestAccess ./kvstore/etcd
       Keep the output of go test -json in any case:  KEEP=DIRECTORY go tool task test
       Also rerun the unchanged packages:  NOCACHE=1 go tool task test
     cmd: go tool task test -- {{.CLI_ARGS}}

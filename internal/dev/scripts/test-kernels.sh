@@ -52,7 +52,7 @@ for kernel in "$WORK"/kernels/*; do
 
         more=
         if [ "$package" = ./testbed/e2e ]; then
-            [ "$run" != . ] || run='TestKernelWireGuard|TestFloodCauses|TestPodsStartBeside|TestFragmentsWithin|TestCompactTCPWithoutAPeer'
+            [ "$run" != . ] || run='TestKernelWireGuard|TestFloodCauses|TestPodsStartBeside|TestNarrowPathWithin|TestCompactTCPWithoutAPeer'
             go build -o "$WORK/clustermesh" ./cmd/clustermesh
             more="-slow-clock -memory 4096"
             for program in "$WORK/clustermesh" ip nft curl haproxy wg; do

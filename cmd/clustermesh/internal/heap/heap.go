@@ -4,7 +4,7 @@
 // Doing this in main would be too late: package initialization allocates enough
 // to trigger a GC cycle, which accounts for a seventh of the startup cost. Go
 // initializes packages in import path order, subject to dependencies, so this
-// package runs early as long as it depends on no other module.
+// package runs early as long as it depends on no large module.
 package heap
 
 import (
