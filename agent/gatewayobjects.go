@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"path/filepath"
+	"slices"
 	"time"
 
 	gatewayobjects "causeway/agent/internal/gateway/objects"
@@ -29,31 +30,35 @@ type gatewayObjectsPart struct {
 	store  *storePart
 
 	objects *gatewayobjects.Objects
+	started time.Time
 }
 
 func (p *gatewayObjectsPart) Start(_ context.Context, r *runner) error {
-	started := time.Now()
+	p.started = time.Now()
 	objects := gatewayobjects.New(gatewayobjects.Config{
 		Tables: p.tables, Store: p.store.etcd, Cluster: p.cfg.Cluster.Name, Node: p.cfg.Node.Name,
 		Chained: p.cfg.Cluster.Chained, Kubernetes: p.cfg.Kubernetes.Enabled(), Log: p.log,
-		DNSZones: p.cfg.GlobalDNS.Zones, Ready: func() bool { return p.ready(started) },
+		DNSZones: p.cfg.GlobalDNS.Zones, Ready: p.ready,
 		File: filepath.Join(p.cfg.StateDir, "gateway-objects.json"), Now: p.clock.Now,
 	})
 	p.objects = objects
-	r.problems.Register(objects.Losses, func() problem.List { return p.untranslated(started) })
 	r.Go(objects.Run)
 	return nil
 }
 
 // ready reports whether enough Services are known to translate the objects. It must not
 // wait for their frontends: a node without saved rows derives none until the translation.
-func (p *gatewayObjectsPart) ready(started time.Time) bool {
-	return p.knowsServices() && (p.store.allPeers(p.store.channels.IsApplied) || time.Since(started) > peerSyncWait)
+func (p *gatewayObjectsPart) ready() bool {
+	return p.knowsServices() && (p.store.allPeers(p.store.channels.IsApplied) || time.Since(p.started) > peerSyncWait)
+}
+
+func (p *gatewayObjectsPart) problems() problem.List {
+	return slices.Concat(p.objects.Losses(), p.untranslated())
 }
 
 // untranslated reports objects that wait for the Services, while the kernel may still serve those.
-func (p *gatewayObjectsPart) untranslated(started time.Time) problem.List {
-	if !p.objects.InUse() || p.knowsServices() || !p.store.etcd.Status().Connected || time.Since(started) < peerSyncWait {
+func (p *gatewayObjectsPart) untranslated() problem.List {
+	if !p.objects.InUse() || p.knowsServices() || !p.store.etcd.Status().Connected || time.Since(p.started) < peerSyncWait {
 		return nil
 	}
 	return problem.List{problem.New(problem.Gateway,

@@ -7,6 +7,7 @@ import (
 
 	gatewayrows "causeway/agent/internal/gateway/rows"
 	"causeway/clustermesh/table"
+	"causeway/internal/problem"
 	"causeway/lb/routing/notices"
 )
 
@@ -34,7 +35,6 @@ func (p *gatewayRowsPart) Start(_ context.Context, r *runner) error {
 	}
 
 	p.rows = gatewayrows.New(cfg)
-	r.problems.Register(p.rows.Problems)
 	r.Go(p.rows.Run, p.rows.Keep)
 
 	if p.cfg.Kubernetes.Enabled() {
@@ -44,3 +44,5 @@ func (p *gatewayRowsPart) Start(_ context.Context, r *runner) error {
 	}
 	return p.rows.Restore()
 }
+
+func (p *gatewayRowsPart) problems() problem.List { return p.rows.Problems() }

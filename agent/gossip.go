@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -88,9 +89,12 @@ func (p *gossipPart) Start(_ context.Context, r *runner) (err error) {
 	}
 	r.api.Gossip = p.member
 	r.api.Drain = p.drain
-	r.problems.Register(func() problem.List { return p.member.Overview().Problems }, p.liveness.Problems)
 	r.Go(p.member.Run, p.follow)
 	return nil
+}
+
+func (p *gossipPart) problems() problem.List {
+	return slices.Concat(p.member.Overview().Problems, p.liveness.Problems())
 }
 
 // follower returns the follower of a cluster, or nil if it is not watched.

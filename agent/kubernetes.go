@@ -5,6 +5,7 @@ import (
 	"log/slog"
 
 	"causeway/clustermesh/table"
+	"causeway/internal/problem"
 	"causeway/internal/version"
 	"causeway/k8s"
 	"causeway/k8s/watch"
@@ -47,9 +48,15 @@ func (p *kubernetesPart) Start(_ context.Context, r *runner) (err error) {
 	if !p.cilium.primary {
 		p.redirects = p.source.OnLocalRedirects(p.services.balancer.SetLocalRedirects)
 	}
-	r.problems.Register(p.source.Problems)
 	r.Go(p.source.Run)
 	return nil
+}
+
+func (p *kubernetesPart) problems() problem.List {
+	if p.source == nil {
+		return nil
+	}
+	return p.source.Problems()
 }
 
 // synced reports whether the API server's Services, if any, are known.

@@ -13,6 +13,7 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/datapath"
 	"causeway/identity"
+	"causeway/internal/problem"
 	"causeway/tunnel/underlay"
 )
 
@@ -35,6 +36,8 @@ type probesPart struct {
 	echo      *datapath.Echo
 	closeEcho func()
 	links     *links.Links
+	// own probes the nodes of this cluster.
+	own *links.Own
 }
 
 func (p *probesPart) Start(_ context.Context, r *runner) (err error) {
@@ -52,15 +55,14 @@ func (p *probesPart) Start(_ context.Context, r *runner) (err error) {
 		Closed: func(n identity.Node, _ time.Time) string { return p.blocked.get()(n.Cluster) },
 		Doubt:  func(n identity.NodeName) { p.doubt.get()(n) },
 	})
-	own := &links.Own{
+	p.own = &links.Own{
 		Cluster: p.cfg.Cluster.Name, Links: p.links, Ports: ports, Gossip: p.cfg.Gossip.Port,
 		Alive: func() []identity.Node { return liveNodes(p.tables, p.cfg.Cluster.Name) }, Dropped: peers.Dropped,
 	}
-	r.problems.Register(own.Problems)
-	r.problems.RegisterAt(problems.Network, own.Narrowed)
+	r.problems.RegisterAt(problems.Network, p.own.Narrowed)
 
 	// A chained cluster needs its tunnel too: for proxies, deny rules and the confirmation of backends.
-	r.Go(own.Run)
+	r.Go(p.own.Run)
 	return nil
 }
 
@@ -68,6 +70,8 @@ func (p *probesPart) Close() error {
 	p.closeEcho()
 	return nil
 }
+
+func (p *probesPart) problems() problem.List { return p.own.Problems() }
 
 // mtuTo implements links.Config.MTUTo. The tunnel within the cluster carries larger packets than
 // those to peers, if only the latter are encrypted.

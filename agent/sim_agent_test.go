@@ -148,6 +148,7 @@ func (a *simAgent) wire() []part {
 		set(&a.identities, identitiesPart{cfg: cfg, log: log, tables: tables, store: store}),
 		&boundariesPart{cfg: cfg, tables: tables, store: store, node: node, services: services},
 		clusterDrain,
+		&reportPart{checks: []problems.Check{a.gatewayRows.problems, gatewayObjects.problems}},
 		simPart(a.startPolicies),
 		simPart(a.startPods),
 		&identityRenewalPart{log: log, roster: roster, identities: &a.identities, pods: renumberer},

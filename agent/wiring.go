@@ -1,8 +1,10 @@
 package agent
 
 import (
+	"context"
 	"log/slog"
 
+	"causeway/agent/internal/problems"
 	"causeway/agent/internal/wallclock"
 	"causeway/clustermesh"
 	"causeway/clustermesh/table"
@@ -12,6 +14,9 @@ import (
 // wire returns the agent's parts in start order, each with its dependencies.
 // A part can name only those above it, which have started before it and are closed
 // after it. TestStartOrder has the reasons for the orders that no dependency implies.
+//
+// The status lists problems in the order of their registration, which users see. Parts
+// whose problems belong further down than their start have them registered here.
 //
 // The parts cilium, clusterID, underlay and datapath fill in the settings of cfg
 // that depend on the node. The others only read it.
@@ -96,6 +101,7 @@ func wire(cfg *Config, log *slog.Logger, clock wallclock.Clock, tables *table.Ta
 	// Buffer flow records, and export them.
 	flows := add(&parts, &flowsPart{cfg: cfg, tables: tables, localAPI: localAPI, store: store, node: node})
 	flowSinks := add(&parts, &flowSinksPart{cfg: cfg, log: log, flows: flows})
+	report(&parts, gatewayRows.problems)
 
 	// Prepare the watch of Kubernetes and the path of external clients. The API server
 	// need not be reachable yet.
@@ -106,6 +112,7 @@ func wire(cfg *Config, log *slog.Logger, clock wallclock.Clock, tables *table.Ta
 		cfg: cfg, log: log, tables: tables, store: store, datapath: datapath, routes: routes, upkeep: upkeep,
 		node: node, gatewayRows: gatewayRows, kubernetes: kubernetes,
 	})
+	report(&parts, kubernetes.problems)
 	add(&parts, &interfacesPart{
 		log: log, datapath: datapath, services: services, gatewayPath: gatewayPath, node: node,
 	})
@@ -166,6 +173,7 @@ func wire(cfg *Config, log *slog.Logger, clock wallclock.Clock, tables *table.Ta
 		policies: policies, departed: departed, gossip: gossip, boot: boot, gatewayRows: gatewayRows,
 		credentials: credentials, node: node, handover: handover,
 	})
+	report(&parts, gatewayObjects.problems, probes.problems, gossip.problems)
 	pathCheck := add(&parts, &pathCheckPart{
 		cfg: cfg, log: log, tables: tables, datapath: datapath, node: node, probes: probes, gossip: gossip,
 	})
@@ -302,4 +310,17 @@ func wire(cfg *Config, log *slog.Logger, clock wallclock.Clock, tables *table.Ta
 func add[P part](parts *[]part, p P) P {
 	*parts = append(*parts, p)
 	return p
+}
+
+// report registers checks of earlier parts at this point of the list.
+func report(parts *[]part, checks ...problems.Check) { add(parts, &reportPart{checks: checks}) }
+
+type reportPart struct {
+	noClose
+	checks []problems.Check
+}
+
+func (p *reportPart) Start(_ context.Context, r *runner) error {
+	r.problems.Register(p.checks...)
+	return nil
 }
