@@ -54,8 +54,7 @@ func Run(ctx context.Context, cfg Config, log *slog.Logger) error {
 }
 
 // runOnce runs the agent until ctx is done or a restart is needed, as when the
-// underlay changes. Nothing in memory is carried over to the next run, not even
-// the values that parts fill into cfg.
+// underlay changes. Nothing in memory is carried over to the next run.
 func runOnce(ctx context.Context, cfg Config, log *slog.Logger) error {
 	cfg.setDefaults()
 	if err := cfg.check(); err != nil {
@@ -69,7 +68,7 @@ func runOnce(ctx context.Context, cfg Config, log *slog.Logger) error {
 	if err != nil {
 		return err
 	}
-	return runParts(ctx, wire(&cfg, log, clock, tables))
+	return runParts(ctx, wire(cfg, log, clock, tables))
 }
 
 // NewLogHandler returns a text handler that also retains the tail of the log for

@@ -18,7 +18,7 @@ import (
 // are being added.
 type bigTCPPart struct {
 	noClose
-	cfg      *Config
+	cfg      Config
 	log      *slog.Logger
 	tables   *table.Tables
 	datapath *datapathPart

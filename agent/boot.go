@@ -39,7 +39,7 @@ const (
 // until the agent has started. In both modes it then removes the startup taint.
 type bootPart struct {
 	noClose
-	cfg      *Config
+	cfg      Config
 	log      *slog.Logger
 	localAPI *localAPIPart
 	cilium   *ciliumPart
@@ -210,7 +210,7 @@ func duplicate(listener net.Listener) (net.Listener, error) {
 func (c *Config) waitsFor() func() string {
 	ownCredential := c.nodeCredentials()
 	files := c.credentialFiles()
-	assigned := c.Cluster.ID == 0
+	assigned := c.Cluster.ConfiguredID == 0
 	idFile := filepath.Join(c.StateDir, clusterIDFile)
 	return func() string {
 		if ownCredential && !files.Exist() {
@@ -236,7 +236,7 @@ func (c *Config) newGate(cluster *boot.Boot, log *slog.Logger) *gate.Gate {
 	pins := c.BPFFS
 	return gate.New(gate.Config{
 		Cluster: cluster, Mode: c.Policy.mode(), Marker: api.OptionalMarker(c.Socket), Log: log,
-		Encrypts: encryptsPods(c),
+		Encrypts: c.encryptsPods(),
 		// The configuration of an agent that fails says nothing about the loaded
 		// datapath, but routeByAddress cannot be changed.
 		Exposed: func() bool {

@@ -15,7 +15,7 @@ import (
 // reports its problems.
 type boundariesPart struct {
 	noClose
-	cfg      *Config
+	cfg      Config
 	tables   *table.Tables
 	store    *storePart
 	node     *nodePart
@@ -30,7 +30,7 @@ func (p *boundariesPart) Start(_ context.Context, r *runner) error {
 		return now.Problems(memory.Services())
 	})
 	r.Go(func(ctx context.Context) error {
-		for started := time.Now(); !p.store.channels.IsSynced(p.cfg.Cluster.ID) || !p.store.synced(true, started); {
+		for started := time.Now(); !p.store.channels.IsSynced(p.store.own().ID) || !p.store.synced(true, started); {
 			if !wait.Sleep(ctx, 100*time.Millisecond) {
 				return nil
 			}

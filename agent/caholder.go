@@ -69,7 +69,7 @@ func (p *peeringPart) serverSigner() pki.Signer {
 
 func (p *peeringPart) backups() caholder.Backups {
 	return caholder.Backups{
-		Cluster: p.cfg.Cluster.Name, Store: p.store.etcd, Peering: p.service, Now: p.clock.Now,
+		Cluster: p.cfg.Cluster.Name, Store: p.store.client, Peering: p.service, Now: p.clock.Now,
 		CertFile: p.cfg.KVStore.CertFile,
 	}
 }

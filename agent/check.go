@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net"
@@ -24,10 +25,7 @@ import (
 
 // check validates the configuration before anything on the node is changed.
 func (c *Config) check() error {
-	info := c.info()
-	if info.ID == 0 {
-		info.ID = 1 // the real ID is determined later
-	}
+	info := c.info(cmp.Or(c.Cluster.ConfiguredID, 1)) // An ID that is not configured is determined later.
 	if err := identity.CheckCluster(info); err != nil {
 		return fmt.Errorf("cluster: %w", err)
 	}

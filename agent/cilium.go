@@ -26,15 +26,19 @@ import (
 // interface's. It skips names that begin with "cni".
 const ciliumDeviceName = "cni-causeway"
 
-// ciliumPart changes the defaults that conflict with Cilium, and rejects
+// ciliumPart finds Cilium, replaces the defaults that conflict with it, and rejects
 // unsupported configurations.
 type ciliumPart struct {
 	noClose
-	cfg    *Config
+	cfg    Config
 	log    *slog.Logger
 	tables *table.Tables
 
 	ciliumSigns
+	// wireGuardPorts are the UDP ports that WireGuard uses.
+	wireGuardPorts []uint16
+	// wireGuardName is the prefix of its devices, unless the tunnel address needs another.
+	wireGuardName string
 }
 
 func (p *ciliumPart) Start(_ context.Context, r *runner) (err error) {
@@ -46,19 +50,24 @@ func (p *ciliumPart) Start(_ context.Context, r *runner) (err error) {
 	if p.ciliumSigns, netkit, err = p.cfg.findCilium(); err != nil {
 		return err
 	}
+
+	encryption := p.cfg.Encryption
 	if p.primary {
-		if err := p.cfg.fitCilium(netkit); err != nil {
+		if encryption, err = p.cfg.encryptionBesideCilium(netkit); err != nil {
 			return fmt.Errorf("this node runs Cilium: %w", err)
 		}
-		p.log.Info("running alongside Cilium", "wireguardPorts", p.cfg.Encryption.Ports)
+		p.log.Info("running alongside Cilium", "wireguardPorts", encryption.Ports)
 	}
+	p.wireGuardPorts = encryption.Ports
+	p.wireGuardName = encryption.DeviceName
+
 	if !p.cfg.Cluster.Chained || p.cfg.CNIConfDir == "" {
 		return nil
 	}
-	if err := p.cfg.nameWireGuard(netip.Addr{}); err != nil {
+	if p.wireGuardName, err = p.cfg.nameWireGuard(p.wireGuardName, netip.Addr{}); err != nil {
 		return err
 	}
-	return underlay.RemoveRenamed(p.vxlanName(), p.cfg.Encryption.DeviceName)
+	return underlay.RemoveRenamed(p.vxlanName(), p.wireGuardName)
 }
 
 // sharesPorts reports whether Causeway serves other clusters' pods at Cilium's node ports
@@ -110,8 +119,9 @@ func (c *Config) findCilium() (signs ciliumSigns, netkit bool, err error) {
 	return signs, netkit, nil
 }
 
-func (c *Config) fitCilium(netkit bool) error {
-	e := &c.Encryption
+// encryptionBesideCilium returns the settings with which WireGuard runs alongside Cilium.
+func (c *Config) encryptionBesideCilium(netkit bool) (EncryptionConfig, error) {
+	e := c.Encryption
 	if e.DeviceName == wireguard.DefaultName {
 		e.DeviceName = ciliumDeviceName
 	}
@@ -120,18 +130,18 @@ func (c *Config) fitCilium(netkit bool) error {
 	}
 	switch {
 	case netkit:
-		return errors.New("its pods have netkit interfaces, but " + cilium.NetkitAdvice)
+		return e, errors.New("its pods have netkit interfaces, but " + cilium.NetkitAdvice)
 	case !c.Cluster.RouteByAddress:
-		return errors.New("it can give pods any address, " +
+		return e, errors.New("it can give pods any address, " +
 			"including those that Causeway reserves in a node's pod CIDR: " +
 			"set cluster.routeByAddress, or the Helm value routeByAddress, to true")
-	case encryptsPods(c):
-		return errors.New("it " + cilium.EncryptionAdvice)
+	case c.encryptsPods():
+		return e, errors.New("it " + cilium.EncryptionAdvice)
 	case slices.Contains(e.Ports, cilium.WireGuardPort):
-		return fmt.Errorf("it needs UDP port %d for WireGuard: remove that port from encryption.ports",
+		return e, fmt.Errorf("it needs UDP port %d for WireGuard: remove that port from encryption.ports",
 			cilium.WireGuardPort)
 	}
-	return nil
+	return e, nil
 }
 
 // watch restarts the agent when Cilium arrives, leaves or switches to netkit.

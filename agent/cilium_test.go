@@ -23,8 +23,8 @@ func TestConfigAlongsideCilium(t *testing.T) {
 			Encryption: EncryptionConfig{Ports: c.ports},
 		}
 		cfg.setDefaults()
-		err := cfg.fitCilium(c.netkit)
-		switch e := cfg.Encryption; {
+		e, err := cfg.encryptionBesideCilium(c.netkit)
+		switch {
 		case c.wantErr != "":
 			if err == nil || !strings.Contains(err.Error(), c.wantErr) {
 				t.Errorf("%s: got %v, want an error that names %s", name, err, c.wantErr)

@@ -15,7 +15,7 @@ import (
 // clusterDrainPart keeps the drain state of the whole cluster.
 type clusterDrainPart struct {
 	noClose
-	cfg      *Config
+	cfg      Config
 	log      *slog.Logger
 	clock    wallclock.Clock
 	tables   *table.Tables
@@ -28,7 +28,7 @@ type clusterDrainPart struct {
 // Start restores the state before any target is derived.
 func (p *clusterDrainPart) Start(ctx context.Context, r *runner) error {
 	p.drainer = &clusterdrain.Drainer{
-		Cluster: p.cfg.Cluster.Name, Tables: p.tables, Store: p.store.etcd,
+		Cluster: p.cfg.Cluster.Name, Tables: p.tables, Store: p.store.client,
 		File: filepath.Join(p.cfg.StateDir, "cluster-drain.json"),
 		Now:  p.clock.Now, Log: p.log,
 	}

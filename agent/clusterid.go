@@ -37,16 +37,18 @@ const (
 // agent when the ID changes.
 type clusterIDPart struct {
 	noClose
-	cfg   *Config
-	log   *slog.Logger
-	store *storePart
+	cfg  Config
+	log  *slog.Logger
+	etcd *etcdPart
 
+	id identity.ClusterID
 	// assigned is true if the ID is not configured.
 	assigned bool
 }
 
 func (p *clusterIDPart) Start(ctx context.Context, r *runner) error {
-	if p.cfg.Cluster.ID != 0 {
+	p.id = p.cfg.Cluster.ConfiguredID
+	if p.id != 0 {
 		return nil
 	}
 	p.assigned = true
@@ -99,7 +101,7 @@ func (p *clusterIDPart) use(text string) error {
 	if err != nil {
 		return err
 	}
-	p.cfg.Cluster.ID, p.store.own().ID = id, id
+	p.id = id
 	_ = statefile.Save(p.file(), []byte(strconv.Itoa(int(id))+"\n")) // stateDirPart reports a failure
 	return nil
 }
@@ -107,7 +109,7 @@ func (p *clusterIDPart) use(text string) error {
 // stored returns the ID assigned in etcd. If there is none, it stores the ID from
 // an existing cluster entry, or the saved one, or else a random one.
 func (p *clusterIDPart) stored(ctx context.Context, saved string) (string, error) {
-	store := p.store.etcd
+	store := p.etcd.client
 	entry, err := store.Get(ctx, caholder.ClusterIDKey)
 	if err == nil || !errors.Is(err, kvstore.ErrNotFound) {
 		return string(entry.Value), err
@@ -136,10 +138,10 @@ func (p *clusterIDPart) stored(ctx context.Context, saved string) (string, error
 
 // watch stops the agent when the cluster is assigned a new ID.
 func (p *clusterIDPart) watch(ctx context.Context) error {
-	for batch := range p.store.etcd.Watch(ctx, caholder.ClusterIDKey) {
+	for batch := range p.etcd.client.Watch(ctx, caholder.ClusterIDKey) {
 		for _, ev := range batch.Events {
 			if ev.Kind == kvstore.EventDelete { // lost with etcd's data, and backups need it
-				if _, err := p.stored(ctx, strconv.Itoa(int(p.cfg.Cluster.ID))); err != nil {
+				if _, err := p.stored(ctx, strconv.Itoa(int(p.id))); err != nil {
 					p.log.Warn("failed to store the cluster ID again; the next agent to start will", "error", err)
 				}
 				continue
@@ -149,8 +151,8 @@ func (p *clusterIDPart) watch(ctx context.Context) error {
 				p.log.Error("keeping the current cluster ID", "error", err)
 				continue
 			}
-			if id != p.cfg.Cluster.ID {
-				p.log.Warn("the cluster ID has changed; restarting", "before", p.cfg.Cluster.ID, "now", id)
+			if id != p.id {
+				p.log.Warn("the cluster ID has changed; restarting", "before", p.id, "now", id)
 				return errors.Join(statefile.Write(p.file(), ev.Value), ErrRenumbered)
 			}
 		}
@@ -160,5 +162,5 @@ func (p *clusterIDPart) watch(ctx context.Context) error {
 
 // renumber assigns the cluster another ID, which restarts all of its agents.
 func (p *clusterIDPart) renumber(ctx context.Context, id identity.ClusterID) error {
-	return caholder.Renumber(ctx, p.store.etcd, p.cfg.Cluster.Name, id)
+	return caholder.Renumber(ctx, p.etcd.client, p.cfg.Cluster.Name, id)
 }

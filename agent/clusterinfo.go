@@ -5,10 +5,10 @@ import (
 	"causeway/internal/version"
 )
 
-// info returns the cluster as configured. See also nodePart.clusterInfo.
-func (c *Config) info() identity.ClusterInfo {
+// info returns the cluster as configured, with the given ID. See also nodePart.clusterInfo.
+func (c *Config) info(id identity.ClusterID) identity.ClusterInfo {
 	info := identity.ClusterInfo{
-		Name: c.Cluster.Name, ID: c.Cluster.ID, PodCIDRs: c.Cluster.PodCIDRs, ServiceCIDRs: c.Cluster.ServiceCIDRs,
+		Name: c.Cluster.Name, ID: id, PodCIDRs: c.Cluster.PodCIDRs, ServiceCIDRs: c.Cluster.ServiceCIDRs,
 		Encryption: c.Encryption.Mode,
 		Version:    version.Current(), Capabilities: capabilitiesFor06(), VXLANPort: c.Node.VXLANPort,
 	}

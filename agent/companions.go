@@ -50,7 +50,7 @@ func (c CompanionsConfig) check() error {
 // reports their restarts. Other parts supervise them.
 type companionsPart struct {
 	noClose
-	cfg *Config
+	cfg Config
 	log *slog.Logger
 
 	proxy, gateway, wireGuard, transit, dns, hostDNS *companion.Group

@@ -119,7 +119,7 @@ type ClusterConfig struct {
 	// Cluster ID, 1 to 255. An explicit ID never changes; a peer that already
 	// uses it assigns an alias ID. Default: a random ID, stored in etcd and
 	// replaced if it conflicts when the cluster gets its first peer.
-	ID identity.ClusterID `json:"id,omitempty"`
+	ConfiguredID identity.ClusterID `json:"id,omitempty"`
 	// Pod CIDRs: IPv4, IPv6, or both for dual stack. They may overlap with
 	// other clusters'.
 	PodCIDRs []netip.Prefix `json:"podCIDRs"`

@@ -13,7 +13,7 @@ import (
 // conntrackPart limits each pod's use of netfilter's conntrack, and reports it.
 type conntrackPart struct {
 	noClose
-	cfg      *Config
+	cfg      Config
 	tables   *table.Tables
 	firewall *firewallPart
 

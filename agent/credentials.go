@@ -18,7 +18,7 @@ import (
 // credentialsPart obtains this node's etcd credential, and connects to the node
 // API, which issues it.
 type credentialsPart struct {
-	cfg   *Config
+	cfg   Config
 	log   *slog.Logger
 	clock wallclock.Clock
 

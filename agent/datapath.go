@@ -22,13 +22,15 @@ import (
 // datapathPart creates the VXLAN device and loads the BPF programs, or adopts
 // existing ones.
 type datapathPart struct {
-	cfg        *Config
+	cfg        Config
 	log        *slog.Logger
 	tables     *table.Tables
 	cilium     *ciliumPart
 	nodeNumber *nodeNumberPart
 	underlay   *underlayPart
 
+	// cgroup is the directory of the socket programs' cgroup.
+	cgroup string
 	vxlan  vxlan.Config
 	device vxlan.Device
 	bpf    *datapath.Datapath
@@ -51,12 +53,13 @@ func (p *datapathPart) Start(_ context.Context, r *runner) (err error) {
 			return err
 		}
 	}
-	if p.cfg.Cgroup == "" {
-		if p.cfg.Cgroup, err = datapath.CgroupRoot(); err != nil {
+	p.cgroup = p.cfg.Cgroup
+	if p.cgroup == "" {
+		if p.cgroup, err = datapath.CgroupRoot(); err != nil {
 			return err
 		}
 	}
-	self := p.nodeNumber.self()
+	self := p.nodeNumber.self
 	p.vxlan = vxlan.Config{
 		Name: p.cilium.vxlanName(), Port: p.cfg.Node.VXLANPort, MTU: p.underlay.mtu.Of(p.cfg.Encryption.Mode),
 		Address: p.cfg.Node.Address, Cluster: self.Cluster, IPv6: self.HasIPv6(), Guarded: p.cfg.Joined,
@@ -98,8 +101,8 @@ func (p *datapathPart) config(self identity.Node) datapath.Config {
 	}
 	memoryLimit, _ := memlimit.Read(os.DirFS("/"))
 	return datapath.Config{
-		PinDir: c.BPFFS, CgroupPath: c.Cgroup, ClusterID: c.Cluster.ID, Chained: c.Cluster.Chained, Log: p.log,
-		NodeAddress: c.Node.Address, NodeOther: c.Node.OtherAddress, UnderlayIndex: p.underlay.index,
+		PinDir: c.BPFFS, CgroupPath: p.cgroup, ClusterID: self.ClusterID, Chained: c.Cluster.Chained, Log: p.log,
+		NodeAddress: c.Node.Address, NodeOther: p.underlay.otherAddress, UnderlayIndex: p.underlay.index,
 		VXLANIndex: p.device.Index, VXLANPort: c.Node.VXLANPort, PodMTU: p.device.MTU,
 		PodSide: self.PodSide(), PodSideOther: podSideOther, Masquerade: masquerade, MemoryLimit: memoryLimit,
 		Tunnel:       [identity.TunnelSlots]netip.Addr{self.TunnelAddress(0), self.TunnelAddress(1)},
@@ -107,14 +110,14 @@ func (p *datapathPart) config(self identity.Node) datapath.Config {
 		DisableFlows: !c.Flows.On(), Numbered: self.Numbered(), MapSizes: c.Maps.sizes(), NoTransit: p.noTransit(),
 		Handover: c.Cluster.Standby, GuardedHost: c.Joined,
 		ChildCgroups: p.cilium.present(), BesideCilium: p.cilium.primary, CiliumHostIndex: p.cilium.hostIndex,
-		EncryptPods: encryptsPods(c), NativeRouting: c.Routing == api.RoutingHybrid,
+		EncryptPods: c.encryptsPods(), NativeRouting: c.Routing == api.RoutingHybrid,
 		JoinedHost: c.Joined, L3Interfaces: strings.Join(c.LoadBalancer.L3Interfaces, " "),
 	}
 }
 
 // noTransit reports whether the datapath keeps unattached pods out of the tunnel.
 func (p *datapathPart) noTransit() bool {
-	self := p.nodeNumber.self()
+	self := p.nodeNumber.self
 	return p.cilium.primary || self.Numbered()
 }
 

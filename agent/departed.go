@@ -23,7 +23,7 @@ const departedCheckers = 2
 // departedPart removes nodes that have left the cluster.
 type departedPart struct {
 	noClose
-	cfg         *Config
+	cfg         Config
 	log         *slog.Logger
 	tables      *table.Tables
 	roster      *clustermesh.Roster
@@ -96,7 +96,7 @@ func (p *departedPart) forgetNode(ctx context.Context, name string) error {
 	var err error
 	switch {
 	case !p.cfg.nodeCredentials():
-		err = p.store.etcd.Evict(ctx, identity.NodeKey(of.Cluster, name))
+		err = p.store.client.Evict(ctx, identity.NodeKey(of.Cluster, name))
 	case p.kubernetes.source != nil:
 		err = nodecreds.Client{API: p.credentials.nodeAPI}.Forget(ctx, name)
 	default:

@@ -26,16 +26,15 @@ func wireGuardName(configured string, links map[string]string, address netip.Add
 	return configured
 }
 
-// nameWireGuard applies wireGuardName to the configuration.
-func (c *Config) nameWireGuard(address netip.Addr) error {
+// nameWireGuard is wireGuardName for this node's interfaces.
+func (c *Config) nameWireGuard(preferred string, address netip.Addr) (string, error) {
 	if !c.Cluster.Chained {
-		return nil
+		return preferred, nil
 	}
 
 	links, err := underlay.InterfaceKinds()
 	if err != nil {
-		return err
+		return "", err
 	}
-	c.Encryption.DeviceName = wireGuardName(c.Encryption.DeviceName, links, address)
-	return nil
+	return wireGuardName(preferred, links, address), nil
 }

@@ -12,7 +12,7 @@ import (
 // dnsDelegationPart checks that the global DNS zones are delegated to the clusters.
 type dnsDelegationPart struct {
 	noClose
-	cfg       *Config
+	cfg       Config
 	tables    *table.Tables
 	globalDNS *globalDNSPart
 }

@@ -22,7 +22,7 @@ import (
 
 // encryptionPart manages WireGuard, and derives the tunnel to each node.
 type encryptionPart struct {
-	cfg        *Config
+	cfg        Config
 	log        *slog.Logger
 	tables     *table.Tables
 	store      *storePart
@@ -70,7 +70,7 @@ func (p *encryptionPart) Start(ctx context.Context, r *runner) error {
 	}
 	every, _ := time.ParseDuration(p.cfg.Encryption.RotateEvery) // validated with the configuration
 	p.enc = tunnels.NewEncryption(tunnels.Config{
-		Tables: p.tables, Node: p.nodeNumber.self(), Mode: p.cfg.Encryption.Mode, MTU: p.underlay.mtu, Before: before,
+		Tables: p.tables, Node: p.nodeNumber.self, Mode: p.cfg.Encryption.Mode, MTU: p.underlay.mtu, Before: before,
 		Proofs: proofs, Every: every, Log: p.log,
 		Open: func(ctx context.Context) (tunnels.WireGuard, error) {
 			wg, err := wireguard.Open(ctx, cfg)
@@ -146,7 +146,7 @@ func (p *encryptionPart) proveAddress(ctx context.Context, n identity.Node) erro
 // keysArePublished reports whether the local etcd has synced and holds this
 // node's current keys.
 func (p *encryptionPart) keysArePublished() bool {
-	if !p.store.channels.IsSynced(p.cfg.Cluster.ID) {
+	if !p.store.channels.IsSynced(p.store.own().ID) {
 		return false
 	}
 	txn := p.tables.DB.ReadTxn()

@@ -20,19 +20,19 @@ import (
 // cluster-wide work, if this agent is elected.
 type exportPart struct {
 	noClose
-	cfg         *Config
+	cfg         Config
 	log         *slog.Logger
 	tables      *table.Tables
+	boot        *bootPart
+	credentials *credentialsPart
 	store       *storePart
 	node        *nodePart
+	gatewayRows *gatewayRowsPart
 	services    *servicesPart
 	kubernetes  *kubernetesPart
-	policies    *policiesPart
-	boot        *bootPart
-	departed    *departedPart
-	credentials *credentialsPart
-	gatewayRows *gatewayRowsPart
 	handover    *handoverPart
+	policies    *policiesPart
+	departed    *departedPart
 	gossip      *gossipPart
 
 	// exporter is nil without Kubernetes.
@@ -56,12 +56,12 @@ func (p *exportPart) Start(_ context.Context, r *runner) error {
 	synced := make(chan struct{})
 	r.Go(func(ctx context.Context) error { p.awaitSources(ctx, synced); return nil })
 	p.exporter = clustermesh.NewExporter(clustermesh.ExporterConfig{
-		Cluster: p.cfg.info(), Node: p.cfg.Node.Name, Store: p.store.etcd, Tables: p.tables,
+		Cluster: p.cfg.info(p.node.info.ClusterID), Node: p.cfg.Node.Name, Store: p.store.client, Tables: p.tables,
 		Synced: synced, External: p.node.external, Log: p.log,
 		Tell:         p.gossip.publishNews,
 		WhileLeading: p.lead,
 		KnowsBackends: func() bool {
-			return wait.IsClosed(p.kubernetes.source.Synced()) && p.store.channels.IsUsable(p.cfg.Cluster.ID)
+			return wait.IsClosed(p.kubernetes.source.Synced()) && p.store.channels.IsUsable(p.store.own().ID)
 		},
 		Incarnation: func(node string) uint64 {
 			return p.gossip.member.IncarnationOf(identity.NodeName{Cluster: p.cfg.Cluster.Name, Node: node})
@@ -107,7 +107,7 @@ func (p *exportPart) lead(ctx context.Context) {
 	tasks.Go(func() error { return p.departed.removeDeleted(ctx) })
 	mirror := watch.MirrorConfig{
 		View: p.services.balancer.View, Settled: p.store.channels.Settled, Report: p.exporter.SetLeaderProblems,
-		Unconfirmed: func() bool { return !p.store.etcd.Status().Connected },
+		Unconfirmed: func() bool { return !p.store.client.Status().Connected },
 	}
 	if p.credentials.nodeAPI != nil {
 		controller := &nodeapi.Exchange{Client: p.credentials.nodeAPI, Service: watch.MirrorService}

@@ -24,13 +24,13 @@ func (p *peeringPart) exposure(ctx context.Context) (e preflight.Exposure) {
 	e.PublicNodes = len(public)
 	e.PrivateNodes = len(e.Nodes) - len(public)
 	// If etcd's pods cannot be found, the direct endpoints report it.
-	e.LocalStore, _ = p.store.resolveEndpoints(ctx, p.cfg.KVStore.Endpoints)
+	e.LocalStore, _ = p.etcd.resolveEndpoints(ctx, p.cfg.KVStore.Endpoints)
 	e.PublicStore = p.cfg.Peering.PublicStoreEndpoints
 	if len(public) == 0 {
 		return e
 	}
 	if len(e.PublicStore) == 0 {
-		advertised, _ := p.store.resolveEndpoints(ctx, p.cfg.Peering.StoreEndpoints)
+		advertised, _ := p.etcd.resolveEndpoints(ctx, p.cfg.Peering.StoreEndpoints)
 		e.PublicStore = atPublicAddresses(advertised, public)
 	}
 	e.PublicEndpoints = atPublicAddresses(p.endpoints(), public)

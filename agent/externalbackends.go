@@ -14,7 +14,7 @@ import (
 // externalBackendsPart forwards peers' traffic to backends outside the pod network.
 type externalBackendsPart struct {
 	noClose
-	cfg        *Config
+	cfg        Config
 	log        *slog.Logger
 	store      *storePart
 	node       *nodePart
@@ -25,7 +25,7 @@ type externalBackendsPart struct {
 func (p *externalBackendsPart) Start(_ context.Context, r *runner) error {
 	keeper := external.NewSupervisor(external.Config{
 		Directory: p.node.external, Pods: p.pods.manager, HostPod: p.kubernetes.source.HostPod, Log: p.log,
-		Complete: func() bool { return p.store.channels.IsUsable(p.cfg.Cluster.ID) },
+		Complete: func() bool { return p.store.channels.IsUsable(p.store.own().ID) },
 		Probe:    host.ProbeAsForwarder, Connections: host.ForwardedConnections,
 	})
 	r.problems.RegisterAt(problems.Forwarders, keeper.Problems)

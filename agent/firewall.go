@@ -17,8 +17,9 @@ import (
 
 // firewallPart manages the nftables rules for pods.
 type firewallPart struct {
-	cfg        *Config
+	cfg        Config
 	log        *slog.Logger
+	cilium     *ciliumPart
 	nodeNumber *nodeNumberPart
 	datapath   *datapathPart
 
@@ -33,9 +34,9 @@ func (p *firewallPart) Start(_ context.Context, r *runner) (err error) {
 	if !p.cfg.Cluster.Chained {
 		cfg.PodLinks, cfg.PodCIDRs, cfg.Exclude = pods.LinkPrefix, p.cfg.Node.PodCIDRs, p.cfg.unmasqueraded()
 	} else {
-		self := p.nodeNumber.self()
+		self := p.nodeNumber.self
 		cfg.Chained = &host.ChainedRules{
-			Node: self.Address, Ports: append(slices.Clone(p.cfg.Encryption.Ports), p.cfg.Gossip.Port,
+			Node: self.Address, Ports: append(slices.Clone(p.cilium.wireGuardPorts), p.cfg.Gossip.Port,
 				p.cfg.Gossip.MeshPort), Numbered: self.Numbered(),
 			Tunnel: p.datapath.device.Name, PodSides: self.PodSides(), Shadows: shadowCIDRs(p.cfg.Cluster.ServiceCIDRs),
 		}

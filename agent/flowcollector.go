@@ -15,7 +15,7 @@ import (
 // flowCollectorPart turns datapath events and proxy records into flow records.
 type flowCollectorPart struct {
 	noClose
-	cfg       *Config
+	cfg       Config
 	log       *slog.Logger
 	tables    *table.Tables
 	store     *storePart

@@ -39,7 +39,7 @@ func (f FlowsConfig) check() error {
 // flowsPart buffers this node's flow records, and queries those of other nodes.
 type flowsPart struct {
 	noClose
-	cfg      *Config
+	cfg      Config
 	tables   *table.Tables
 	localAPI *localAPIPart
 	store    *storePart

@@ -16,7 +16,7 @@ import (
 // flowSinksPart turns flow records into metrics, and exports them. The sinks outlive
 // the tasks, so that Close flushes the collector's last records.
 type flowSinksPart struct {
-	cfg   *Config
+	cfg   Config
 	log   *slog.Logger
 	flows *flowsPart
 

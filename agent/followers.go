@@ -19,7 +19,7 @@ import (
 // one for the local etcd.
 type followersPart struct {
 	noClose
-	cfg         *Config
+	cfg         Config
 	log         *slog.Logger
 	clock       wallclock.Clock
 	tables      *table.Tables
@@ -29,12 +29,12 @@ type followersPart struct {
 	transit     *transitPart
 	datapath    *datapathPart
 	node        *nodePart
+	lastKnown   *lastKnownPart
+	gatewayRows *gatewayRowsPart
 	services    *servicesPart
 	identities  *identitiesPart
 	export      *exportPart
 	prune       *prunePart
-	lastKnown   *lastKnownPart
-	gatewayRows *gatewayRowsPart
 
 	// ranges serializes rangesChanged, which every follower may call.
 	ranges sync.Mutex

@@ -23,7 +23,7 @@ const peerSyncWait = 10 * time.Second
 // apply".
 type gatewayObjectsPart struct {
 	noClose
-	cfg    *Config
+	cfg    Config
 	log    *slog.Logger
 	clock  wallclock.Clock
 	tables *table.Tables
@@ -36,7 +36,7 @@ type gatewayObjectsPart struct {
 func (p *gatewayObjectsPart) Start(_ context.Context, r *runner) error {
 	p.started = time.Now()
 	objects := gatewayobjects.New(gatewayobjects.Config{
-		Tables: p.tables, Store: p.store.etcd, Cluster: p.cfg.Cluster.Name, Node: p.cfg.Node.Name,
+		Tables: p.tables, Store: p.store.client, Cluster: p.cfg.Cluster.Name, Node: p.cfg.Node.Name,
 		Chained: p.cfg.Cluster.Chained, Kubernetes: p.cfg.Kubernetes.Enabled(), Log: p.log,
 		DNSZones: p.cfg.GlobalDNS.Zones, Ready: p.ready,
 		File: filepath.Join(p.cfg.StateDir, "gateway-objects.json"), Now: p.clock.Now,
@@ -58,7 +58,7 @@ func (p *gatewayObjectsPart) problems() problem.List {
 
 // untranslated reports objects that wait for the Services, while the kernel may still serve those.
 func (p *gatewayObjectsPart) untranslated() problem.List {
-	if !p.objects.InUse() || p.knowsServices() || !p.store.etcd.Status().Connected || time.Since(p.started) < peerSyncWait {
+	if !p.objects.InUse() || p.knowsServices() || !p.store.client.Status().Connected || time.Since(p.started) < peerSyncWait {
 		return nil
 	}
 	return problem.List{problem.New(problem.Gateway,
@@ -77,7 +77,7 @@ func (p *gatewayObjectsPart) knowsServices() bool {
 // gatewayAPIPart serves the commands of "clustermesh gateway".
 type gatewayAPIPart struct {
 	noClose
-	cfg            *Config
+	cfg            Config
 	tables         *table.Tables
 	gatewayObjects *gatewayObjectsPart
 	gatewayRows    *gatewayRowsPart

@@ -20,7 +20,7 @@ import (
 // gatewayPathPart directs Gateways' addresses to the gateway proxy, and announces
 // load balancer addresses.
 type gatewayPathPart struct {
-	cfg         *Config
+	cfg         Config
 	log         *slog.Logger
 	tables      *table.Tables
 	store       *storePart
@@ -67,7 +67,7 @@ func (p *gatewayPathPart) Start(_ context.Context, r *runner) error {
 	}
 	var report func(served.Report)
 	if p.cfg.Kubernetes.Enabled() { // Only the controller reads the records.
-		reporter := served.NewReporter(p.store.etcd, p.log)
+		reporter := served.NewReporter(p.store.client, p.log)
 		report = reporter.Set
 		r.Go(reporter.Run)
 	}
@@ -77,12 +77,12 @@ func (p *gatewayPathPart) Start(_ context.Context, r *runner) error {
 	p.path = gatewaypath.New(gatewaypath.Config{
 		Tables: p.tables, Node: p.node.info, Gateway: p.datapath.bpf.Gateway(), Log: p.log,
 		Routes: routes, Rules: p.rules, Solicited: solicited,
-		Synced:     func() bool { return p.store.channels.IsSynced(p.cfg.Cluster.ID) },
+		Synced:     func() bool { return p.store.channels.IsSynced(p.store.own().ID) },
 		Complete:   p.gatewayRows.rows.Complete,
-		Restored:   func() bool { return p.gatewayRows.rows.Restored() && p.store.channels.IsUsable(p.cfg.Cluster.ID) },
+		Restored:   func() bool { return p.gatewayRows.rows.Restored() && p.store.channels.IsUsable(p.store.own().ID) },
 		Guard:      services.Guard(p.cfg.Cluster.Name, p.tables, p.node.claims, p.store.channels.StoreAt),
 		SetSubnets: p.node.own.SetSubnets,
-		Reserved:   p.cfg.workloadAPIAddresses(),
+		Reserved:   p.cfg.workloadAPIAddresses(p.node.info),
 		HostPorts:  p.hostPorts,
 
 		PeersSynced:  func() bool { return p.store.allPeers(p.store.channels.IsUsable) },

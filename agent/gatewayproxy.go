@@ -17,17 +17,17 @@ import (
 // gatewayProxyPart supervises and configures the gateway proxy.
 type gatewayProxyPart struct {
 	noClose
-	cfg           *Config
+	cfg           Config
 	log           *slog.Logger
-	companions    *companionsPart
 	tables        *table.Tables
 	store         *storePart
+	companions    *companionsPart
 	datapath      *datapathPart
 	node          *nodePart
-	services      *servicesPart
 	gatewayRows   *gatewayRowsPart
-	gatewayPath   *gatewayPathPart
+	services      *servicesPart
 	kubernetes    *kubernetesPart
+	gatewayPath   *gatewayPathPart
 	policies      *policiesPart
 	flowCollector *flowCollectorPart
 	probes        *probesPart
@@ -36,7 +36,7 @@ type gatewayProxyPart struct {
 }
 
 func (p *gatewayProxyPart) Start(_ context.Context, r *runner) error {
-	cfg, err := proxyConfig(p.cfg, p.datapath.bpf, p.flowCollector)
+	cfg, err := p.cfg.proxyConfig(p.datapath.bpf, p.flowCollector)
 	if err != nil {
 		return err
 	}

@@ -15,7 +15,7 @@ import (
 // changes, it asks the reconcilers to prune.
 type gatewayRowsPart struct {
 	noClose
-	cfg            *Config
+	cfg            Config
 	log            *slog.Logger
 	tables         *table.Tables
 	store          *storePart
@@ -27,7 +27,7 @@ type gatewayRowsPart struct {
 
 func (p *gatewayRowsPart) Start(_ context.Context, r *runner) error {
 	cfg := gatewayrows.Config{
-		Tables: p.tables, Store: p.store.etcd, File: filepath.Join(p.cfg.StateDir, "gateway-rows.json"),
+		Tables: p.tables, Store: p.store.client, File: filepath.Join(p.cfg.StateDir, "gateway-rows.json"),
 		Journal: p.lastKnown.open("gateway"), Changed: r.reconcilers.Prune, Log: p.log,
 	}
 	if !p.cfg.Kubernetes.Enabled() {
@@ -40,7 +40,7 @@ func (p *gatewayRowsPart) Start(_ context.Context, r *runner) error {
 	if p.cfg.Kubernetes.Enabled() {
 		var fromController notices.Reader
 		r.problems.Register(fromController.Problems)
-		r.Go(infallible(func(ctx context.Context) { fromController.Run(ctx, p.store.etcd) }))
+		r.Go(infallible(func(ctx context.Context) { fromController.Run(ctx, p.store.client) }))
 	}
 	return p.rows.Restore()
 }

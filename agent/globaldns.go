@@ -22,11 +22,11 @@ import (
 // node's DNS server.
 type globalDNSPart struct {
 	noClose
-	cfg        *Config
+	cfg        Config
 	log        *slog.Logger
-	companions *companionsPart
 	tables     *table.Tables
 	store      *storePart
+	companions *companionsPart
 	kubernetes *kubernetesPart
 	gossip     *gossipPart
 
@@ -49,12 +49,12 @@ func (p *globalDNSPart) Start(_ context.Context, r *runner) error {
 	channels := p.store.channels
 	started := time.Now()
 	cfg := dnsfeed.Config{
-		Cluster: p.cfg.Cluster.Name, Node: p.cfg.Node.Name, Tables: p.tables, Store: p.store.etcd, Dir: dir,
+		Cluster: p.cfg.Cluster.Name, Node: p.cfg.Node.Name, Tables: p.tables, Store: p.store.client, Dir: dir,
 		Zones: g.Zones, NameServerPeers: g.NameServerPeers, Listen: p.cfg.dnsListen(), Group: p.companions.dns,
-		Synced:      func() bool { return channels.IsUsable(p.cfg.Cluster.ID) },
+		Synced:      func() bool { return channels.IsUsable(p.store.own().ID) },
 		PeersSynced: func() bool { return p.store.allPeers(channels.IsUsable) },
 		BackendsKnown: func() bool {
-			return channels.IsSynced(p.cfg.Cluster.ID) && p.kubernetes.synced() &&
+			return channels.IsSynced(p.store.own().ID) && p.kubernetes.synced() &&
 				(p.store.allPeers(channels.IsUsable) || time.Since(started) > peerSyncWait)
 		},
 		BusyPorts: p.busyPorts, Log: p.log.With("from", "global-dns"),

@@ -33,7 +33,7 @@ import (
 // etcd, and the source of node liveness.
 type gossipPart struct {
 	noClose
-	cfg         *Config
+	cfg         Config
 	log         *slog.Logger
 	tables      *table.Tables
 	refusals    *table.Refusals
@@ -208,7 +208,7 @@ func (p *gossipPart) settled(e gossip.Entry) bool {
 		row, _, ok := p.tables.Publications.Get(p.tables.DB.ReadTxn(),
 			p.tables.Publications.ByKey(kvstore.Prefix+e.Key))
 		if !ok { // Until etcd is back, only gossip has the withdrawal.
-			return p.store.etcd.Status().Connected
+			return p.store.client.Status().Connected
 		}
 		return row.Status().Kind == table.Done
 	}
@@ -268,7 +268,7 @@ type keyringPart struct {
 }
 
 func (p *keyringPart) Start(_ context.Context, r *runner) error {
-	p.syncer = &keyring.Syncer{Store: p.store.etcd, Member: p.gossip.member, Changed: p.gossip.ringChanged, Log: p.log}
+	p.syncer = &keyring.Syncer{Store: p.store.client, Member: p.gossip.member, Changed: p.gossip.ringChanged, Log: p.log}
 	r.problems.Register(p.syncer.Problems)
 	r.Go(p.syncer.Run)
 	return nil

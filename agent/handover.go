@@ -24,7 +24,7 @@ import (
 // ClusterMesh.
 type handoverPart struct {
 	noClose
-	cfg        *Config
+	cfg        Config
 	log        *slog.Logger
 	tables     *table.Tables
 	datapath   *datapathPart

@@ -11,7 +11,7 @@ import (
 // healthChecksPart responds to load balancers' health checks, as kube-proxy does.
 type healthChecksPart struct {
 	noClose
-	cfg          *Config
+	cfg          Config
 	log          *slog.Logger
 	tables       *table.Tables
 	node         *nodePart

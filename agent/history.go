@@ -22,7 +22,7 @@ import (
 // historyPart records what changes in the mesh, and tells Kubernetes about failovers.
 type historyPart struct {
 	noClose
-	cfg        *Config
+	cfg        Config
 	log        *slog.Logger
 	clock      wallclock.Clock
 	tables     *table.Tables

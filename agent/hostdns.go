@@ -19,7 +19,7 @@ const hostDNSName = "host-dns"
 // hostDNSPart serves Service names to the host and its containers.
 type hostDNSPart struct {
 	noClose
-	cfg        *Config
+	cfg        Config
 	log        *slog.Logger
 	tables     *table.Tables
 	store      *storePart
@@ -45,7 +45,7 @@ func (p *hostDNSPart) Start(ctx context.Context, r *runner) error {
 		Node: p.node.info, Domain: p.cfg.HostDNS.domain(), Manual: p.cfg.HostDNS.Manual,
 		Tables: p.tables, View: p.services.balancer.View, Dir: dir, Group: p.companions.hostDNS, Log: p.log,
 		Ready: func() bool {
-			return usable(p.cfg.Cluster.ID) && (p.store.allPeers(usable) || time.Since(started) > peerSyncWait)
+			return usable(p.store.own().ID) && (p.store.allPeers(usable) || time.Since(started) > peerSyncWait)
 		},
 		Complete: func() bool { return p.store.allPeers(usable) },
 	}

@@ -18,7 +18,7 @@ const forwardingSuffix = ".forwarding"
 
 // hostGuardPart keeps a joined host as closed to other machines as it was.
 type hostGuardPart struct {
-	cfg        *Config
+	cfg        Config
 	nodeNumber *nodeNumberPart
 	underlay   *underlayPart
 
@@ -32,7 +32,7 @@ func (p *hostGuardPart) Start(context.Context, *runner) (err error) {
 		return nil
 	}
 
-	self := p.nodeNumber.self()
+	self := p.nodeNumber.self
 	p.guard, err = host.NewHostGuard(host.HostGuardConfig{
 		Underlay: p.underlay.index, IPv6: self.HasIPv6(), File: p.cfg.Socket + forwardingSuffix,
 		Internal: slices.Concat(p.cfg.Node.PodCIDRs, hostdns.InternalCIDRs()), Routed: p.cfg.routedToPods(),

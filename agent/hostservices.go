@@ -14,7 +14,7 @@ import (
 // hostServicesPart makes the host's own servers backends.
 type hostServicesPart struct {
 	noClose
-	cfg      *Config
+	cfg      Config
 	log      *slog.Logger
 	tables   *table.Tables
 	store    *storePart
@@ -27,7 +27,7 @@ func (p *hostServicesPart) Start(_ context.Context, r *runner) error {
 	manager, err := hostservices.New(hostservices.Config{
 		Node: p.node.info, Tables: p.tables, Pods: p.pods.manager, Services: p.services.declarer, Log: p.log,
 		Synced:      func() bool { return p.store.synced(false, time.Time{}) },
-		Connected:   func() bool { return p.store.etcd.Status().Connected },
+		Connected:   func() bool { return p.store.client.Status().Connected },
 		Held:        func() bool { return p.store.own().Follower.State().Held > 0 },
 		PeersSynced: func() bool { return p.store.allPeers(p.store.channels.IsSynced) },
 		File:        filepath.Join(p.cfg.StateDir, "host-services.json"),

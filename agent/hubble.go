@@ -25,7 +25,7 @@ const noHubbleSocket = "none"
 // hubblePart serves Hubble's API on the configured listeners.
 type hubblePart struct {
 	noClose
-	cfg     *Config
+	cfg     Config
 	clock   wallclock.Clock
 	flows   *flowsPart
 	peering *peeringPart

@@ -24,10 +24,11 @@ const (
 // identitiesPart allocates the security identities of this node's pods.
 type identitiesPart struct {
 	noClose
-	cfg    *Config
-	log    *slog.Logger
-	tables *table.Tables
-	store  *storePart
+	cfg       Config
+	log       *slog.Logger
+	tables    *table.Tables
+	clusterID *clusterIDPart
+	store     *storePart
 
 	allocator *identity.Allocator
 	// used is the number of the cluster's identities at a revision of their table.
@@ -36,7 +37,7 @@ type identitiesPart struct {
 }
 
 func (p *identitiesPart) Start(_ context.Context, r *runner) error {
-	p.allocator = identity.NewAllocator(p.store.etcd, p.cfg.Cluster.Name, p.cfg.Cluster.ID, p.cfg.Node.Name, p.log)
+	p.allocator = identity.NewAllocator(p.store.client, p.cfg.Cluster.Name, p.clusterID.id, p.cfg.Node.Name, p.log)
 	r.ReportResources(p.usage)
 	return nil
 }
@@ -47,9 +48,9 @@ func (p *identitiesPart) usage() []api.ResourceUsage {
 	if revision := identities.Revision(txn); revision != p.revision {
 		p.used = 0
 		p.revision = revision
-		first := fmt.Sprintf("%08d", identity.Compose(p.cfg.Cluster.ID, 0))
+		first := fmt.Sprintf("%08d", identity.Compose(p.clusterID.id, 0))
 		for row := range identities.LowerBound(txn, identities.ByKey(first)) {
-			if row.Object.Number.Cluster() != p.cfg.Cluster.ID {
+			if row.Object.Number.Cluster() != p.clusterID.id {
 				break
 			}
 			p.used++

@@ -12,7 +12,7 @@ import (
 // inspectionPart gets the keys for TLS inspection.
 type inspectionPart struct {
 	noClose
-	cfg         *Config
+	cfg         Config
 	log         *slog.Logger
 	credentials *credentialsPart
 	store       *storePart
@@ -27,7 +27,7 @@ func (p *inspectionPart) Start(_ context.Context, r *runner) error {
 	var source inspection.Source
 	switch {
 	case p.kubernetes.source == nil:
-		p.secrets = &inspectkeys.Store{Etcd: p.store.etcd, Cluster: p.cfg.Cluster.Name, Node: p.cfg.Node.Name}
+		p.secrets = &inspectkeys.Store{Etcd: p.store.client, Cluster: p.cfg.Cluster.Name, Node: p.cfg.Node.Name}
 		source = p.secrets
 	case p.credentials.nodeAPI != nil:
 		source = keyservice.Client{Conn: p.credentials.nodeAPI}

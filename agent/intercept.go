@@ -25,13 +25,13 @@ const (
 )
 
 // encryptsPods reports whether the node encrypts a primary CNI plugin's traffic.
-func encryptsPods(c *Config) bool {
+func (c *Config) encryptsPods() bool {
 	return c.Cluster.Chained && c.Encryption.Mode == identity.EncryptAll
 }
 
 // overlayIPs returns [identity.Node.OverlayIPs]. A node's pod CIDR would contain them.
-func overlayIPs(c *Config) ([]netip.Addr, error) {
-	if !encryptsPods(c) || !c.Cluster.RouteByAddress {
+func (c *Config) overlayIPs() ([]netip.Addr, error) {
+	if !c.encryptsPods() || !c.Cluster.RouteByAddress {
 		return nil, nil
 	}
 	ips, err := datapath.OverlayIPs()
@@ -41,11 +41,11 @@ func overlayIPs(c *Config) ([]netip.Addr, error) {
 // checkUnknownPods rejects encryption mode all where a pod that a node does not know yet
 // would get plaintext.
 func (c *Config) checkUnknownPods() error {
-	if !encryptsPods(c) {
+	if !c.encryptsPods() {
 		return nil
 	}
 
-	overlay, err := overlayIPs(c)
+	overlay, err := c.overlayIPs()
 	if err != nil {
 		return err
 	}
@@ -61,7 +61,7 @@ func (c *Config) checkUnknownPods() error {
 // interceptPart encrypts the pod traffic within a chained cluster.
 type interceptPart struct {
 	noClose
-	cfg        *Config
+	cfg        Config
 	tables     *table.Tables
 	store      *storePart
 	datapath   *datapathPart
@@ -73,13 +73,13 @@ type interceptPart struct {
 }
 
 func (p *interceptPart) Start(_ context.Context, r *runner) (err error) {
-	if !encryptsPods(p.cfg) {
+	if !p.cfg.encryptsPods() {
 		return nil
 	}
 	cfg := intercept.Config{
 		Tables: p.tables, Kernel: p.datapath.bpf.Interceptor(), Self: p.node.info, Declared: p.cfg.Cluster.PodCIDRs,
 		Announced: func() []netip.Prefix { return p.node.claims.Self().PodCIDRs },
-		Complete:  func() bool { return p.store.channels.IsUsable(p.cfg.Cluster.ID) },
+		Complete:  func() bool { return p.store.channels.IsUsable(p.store.own().ID) },
 	}
 	if source := p.kubernetes.source; source != nil {
 		cfg.ListNodes = source.NodeNames
@@ -97,7 +97,7 @@ func (p *interceptPart) Start(_ context.Context, r *runner) (err error) {
 
 func (p *interceptPart) publishOverlayIPs(ctx context.Context) {
 	for p.cfg.Cluster.RouteByAddress && wait.Sleep(ctx, overlayInterval) {
-		if ips, err := overlayIPs(p.cfg); err == nil {
+		if ips, err := p.cfg.overlayIPs(); err == nil {
 			p.node.own.SetOverlayIPs(ctx, ips)
 		}
 	}

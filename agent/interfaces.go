@@ -28,9 +28,9 @@ type interfacesPart struct {
 	noClose
 	log         *slog.Logger
 	datapath    *datapathPart
+	node        *nodePart
 	services    *servicesPart
 	gatewayPath *gatewayPathPart
-	node        *nodePart
 }
 
 func (p *interfacesPart) Start(_ context.Context, r *runner) error {

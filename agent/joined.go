@@ -10,7 +10,7 @@ import (
 // joinedPart tells the administrator of a joined host when to repeat the join.
 type joinedPart struct {
 	noClose
-	cfg    *Config
+	cfg    Config
 	tables *table.Tables
 	store  *storePart
 }
@@ -34,7 +34,7 @@ func (p *joinedPart) withoutPeers() problem.List {
 
 func (p *joinedPart) withoutFirstHost() problem.List {
 	first := endpointHost(p.cfg.KVStore.Endpoints[0])
-	if first == p.cfg.Node.Address.String() || p.store.etcd.Status().Connected {
+	if first == p.cfg.Node.Address.String() || p.store.client.Status().Connected {
 		return nil
 	}
 	return problem.List{problem.New(problem.Etcd, "this host expects the group's first host at %s", first).

@@ -16,12 +16,13 @@ import (
 // Kubernetes. The API server need not be reachable yet.
 type kubernetesPart struct {
 	noClose
-	cfg      *Config
-	log      *slog.Logger
-	tables   *table.Tables
-	refusals *table.Refusals
-	cilium   *ciliumPart
-	services *servicesPart
+	cfg       Config
+	log       *slog.Logger
+	tables    *table.Tables
+	refusals  *table.Refusals
+	cilium    *ciliumPart
+	clusterID *clusterIDPart
+	services  *servicesPart
 
 	// source is nil if Services are declared through the local API.
 	source *watch.Source
@@ -37,7 +38,7 @@ func (p *kubernetesPart) Start(_ context.Context, r *runner) (err error) {
 	}
 	p.source, err = watch.Connect(k8s.Config{
 		Kubeconfig: k.Kubeconfig, Context: k.Context, InCluster: k.InCluster,
-		Node: p.cfg.nodeObject(), Cluster: p.cfg.Cluster.Name, ClusterID: uint8(p.cfg.Cluster.ID),
+		Node: p.cfg.nodeObject(), Cluster: p.cfg.Cluster.Name, ClusterID: uint8(p.clusterID.id),
 		Chained: p.cfg.Cluster.Chained, RouteByAddress: p.cfg.Cluster.RouteByAddress,
 		Tables: p.tables, Refusals: p.refusals, Version: version.Current(), Log: p.log, Cilium: p.cilium.primary,
 		IgnoreExternalIPs: p.cfg.LoadBalancer.IgnoreExternalIPs,

@@ -85,13 +85,13 @@ func TestNothingIsStaleUntilKubernetesIsRead(t *testing.T) {
 	}
 	tables := tabletest.New(t)
 	cfg := Config{
-		StateDir: t.TempDir(), Cluster: ClusterConfig{Name: "east", ID: 1}, Node: NodeConfig{Name: "node1"},
+		StateDir: t.TempDir(), Cluster: ClusterConfig{Name: "east", ConfiguredID: 1}, Node: NodeConfig{Name: "node1"},
 		Kubernetes: KubernetesConfig{Kubeconfig: file},
 	}
 	log := slog.New(slog.DiscardHandler)
 	r := new(runner)
 	etcd := fake.NewMemory()
-	store := &storePart{etcd: etcd, channels: peers.NewChannels(&peers.Channel{Cluster: "east", ID: 1, Store: etcd})}
+	store := &storePart{client: etcd, channels: peers.NewChannels(&peers.Channel{Cluster: "east", ID: 1, Store: etcd})}
 	node := &nodePart{info: identity.Node{
 		Cluster: "east", ClusterID: 1, Name: "node1", Address: netip.MustParseAddr("172.29.1.11"),
 		Version: identity.Version{Incarnation: 1, Sequence: 1},
@@ -110,14 +110,15 @@ func TestNothingIsStaleUntilKubernetesIsRead(t *testing.T) {
 	services := &servicesPart{balancer: startDeriving(t, tables)}
 	gossip := &gossipPart{complete: make(chan struct{}, 1)}
 	kubernetes := &kubernetesPart{
-		cfg: &cfg, log: log, tables: tables, refusals: table.NewRefusals(), cilium: cilium, services: services,
+		cfg: cfg, log: log, tables: tables, refusals: table.NewRefusals(), cilium: cilium, services: services,
+		clusterID: &clusterIDPart{id: 1},
 	}
 	pods := &podsPart{
-		cfg: &cfg, log: log, tables: tables, cilium: cilium, store: store, node: node,
+		cfg: cfg, log: log, tables: tables, cilium: cilium, store: store, node: node,
 		identities: new(identitiesPart), kubernetes: kubernetes, boot: new(bootPart),
 	}
 	prune := &prunePart{
-		cfg: &cfg, store: store, transit: transit, encryption: encryption, node: node, services: services,
+		store: store, transit: transit, encryption: encryption, node: node, services: services,
 		kubernetes: kubernetes, pods: pods, gossip: gossip,
 	}
 	for _, p := range []part{kubernetes, pods, prune} {

@@ -27,15 +27,15 @@ import (
 
 // l7ProxyPart supervises and configures the pods' L7 proxy.
 type l7ProxyPart struct {
-	cfg           *Config
+	cfg           Config
 	log           *slog.Logger
-	companions    *companionsPart
 	tables        *table.Tables
 	store         *storePart
+	companions    *companionsPart
 	datapath      *datapathPart
 	node          *nodePart
-	services      *servicesPart
 	gatewayRows   *gatewayRowsPart
+	services      *servicesPart
 	inspection    *inspectionPart
 	policies      *policiesPart
 	flowCollector *flowCollectorPart
@@ -48,7 +48,7 @@ type l7ProxyPart struct {
 }
 
 func (p *l7ProxyPart) Start(_ context.Context, r *runner) error {
-	cfg, err := proxyConfig(p.cfg, p.datapath.bpf, p.flowCollector)
+	cfg, err := p.cfg.proxyConfig(p.datapath.bpf, p.flowCollector)
 	if err != nil {
 		return err
 	}
@@ -79,7 +79,7 @@ func (p *l7ProxyPart) Close() error {
 }
 
 // proxyConfig returns the settings that the L7 proxy and the gateway proxy share.
-func proxyConfig(c *Config, bpf *datapath.Datapath, flows *flowCollectorPart) (proxy.Config, error) {
+func (c *Config) proxyConfig(bpf *datapath.Datapath, flows *flowCollectorPart) (proxy.Config, error) {
 	program, err := os.Executable()
 	if err != nil {
 		return proxy.Config{}, fmt.Errorf("locate this binary to run the L7 proxy: %w", err)

@@ -17,7 +17,7 @@ const clusterJournalPrefix = "cluster-"
 // while an etcd is unavailable.
 type lastKnownPart struct {
 	noClose
-	cfg      *Config
+	cfg      Config
 	log      *slog.Logger
 	store    *storePart
 	datapath *datapathPart

@@ -79,7 +79,7 @@ func LeaveNode() error {
 	// The socket, its marker, and the directory of volumes.
 	names, err := filepath.Glob(api.DefaultSocket + "*")
 	// A later installation must begin in standby.
-	handover := &handoverPart{cfg: defaults}
+	handover := &handoverPart{cfg: *defaults}
 	reached := filepath.Join(defaultStateDir, reachedFile)
 	for _, name := range append(names, handover.stateFile(), handover.meshFile(), reached) {
 		err = errors.Join(err, os.RemoveAll(name))

@@ -14,7 +14,7 @@ import (
 // limitationsPart reports the limitations of chained mode that apply to this node.
 type limitationsPart struct {
 	noClose
-	cfg        *Config
+	cfg        Config
 	tables     *table.Tables
 	kubernetes *kubernetesPart
 }

@@ -9,7 +9,7 @@ import (
 
 func TestLimitationIsAcknowledgedOutsideChainedMode(t *testing.T) {
 	r := new(runner)
-	part := limitationsPart{cfg: &Config{Acknowledge: []string{problem.NotFIPS}}}
+	part := limitationsPart{cfg: Config{Acknowledge: []string{problem.NotFIPS}}}
 	if err := part.Start(t.Context(), r); err != nil {
 		t.Fatal(err)
 	}

@@ -19,7 +19,7 @@ import (
 // localAPIPart serves the local API on the agent's socket. Other parts provide the
 // handlers, through runner.api.
 type localAPIPart struct {
-	cfg      *Config
+	cfg      Config
 	log      *slog.Logger
 	clock    wallclock.Clock
 	tables   *table.Tables
@@ -42,10 +42,7 @@ func (p *localAPIPart) Start(_ context.Context, r *runner) (err error) {
 	r.problems.RegisterRules(p.tables, p.refusals)
 	r.api.RecentLog = func() []byte { return logtail.Of(p.log) }
 	r.api.FlowMetrics = func() []*dto.MetricFamily { return p.gather(r.metrics) }
-	p.server = sync.OnceValue(func() *server.Server {
-		r.api.Config = *p.cfg // with the values that parts have filled in
-		return server.New(r.api)
-	})
+	p.server = sync.OnceValue(func() *server.Server { return server.New(r.api) })
 	r.Go(func(ctx context.Context) error { return p.server().Serve(ctx, p.listener) })
 	return nil
 }

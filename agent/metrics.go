@@ -10,7 +10,7 @@ import (
 
 // metricsPart serves the Prometheus endpoint.
 type metricsPart struct {
-	cfg      *Config
+	cfg      Config
 	tables   *table.Tables
 	localAPI *localAPIPart
 

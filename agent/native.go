@@ -37,7 +37,7 @@ const nativeInUseTime = 30 * time.Second
 
 // nativePart routes pod traffic natively to the nodes that allow it.
 type nativePart struct {
-	cfg      *Config
+	cfg      Config
 	log      *slog.Logger
 	tables   *table.Tables
 	datapath *datapathPart

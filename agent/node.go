@@ -28,12 +28,13 @@ import (
 // nodePart describes this node, and is the source of the entries that it owns.
 type nodePart struct {
 	noClose
-	cfg        *Config
+	cfg        Config
 	log        *slog.Logger
 	tables     *table.Tables
 	store      *storePart
 	nodeNumber *nodeNumberPart
 	transit    *transitPart
+	underlay   *underlayPart
 	datapath   *datapathPart
 	encryption *encryptionPart
 
@@ -81,19 +82,20 @@ func (p *nodePart) register(r *runner, describe func(instance string, incarnatio
 	if p.info.Aliased, err = peers.AliasedBefore(p.cfg.peersDir()); err != nil {
 		return err
 	}
-	p.claims = clustermesh.NewClaims(p.cfg.info())
+	cluster := p.cfg.info(p.info.ClusterID)
+	p.claims = clustermesh.NewClaims(cluster)
 	p.external = &external.Directory{
-		Tables: p.tables, Cluster: p.cfg.info(), Node: p.info, Kubernetes: p.cfg.Kubernetes.Enabled(),
+		Tables: p.tables, Cluster: cluster, Node: p.info, Kubernetes: p.cfg.Kubernetes.Enabled(),
 		Allowed: p.cfg.Cluster.ExternalBackendCIDRs, Claims: p.claims, StoreAt: p.store.channels.StoreAt,
 	}
 	if p.info.SecondaryIPs, err = p.external.SecondaryIPs(); err != nil {
 		return err
 	}
-	if p.info.OverlayIPs, err = overlayIPs(p.cfg); err != nil {
+	if p.info.OverlayIPs, err = p.cfg.overlayIPs(); err != nil {
 		return err
 	}
 	p.own, err = clustermesh.NewOwn(clustermesh.OwnConfig{
-		Tables: p.tables, Node: p.info, Cluster: p.cfg.info(), Kubernetes: p.cfg.Kubernetes.Enabled(), Log: p.log,
+		Tables: p.tables, Node: p.info, Cluster: cluster, Kubernetes: p.cfg.Kubernetes.Enabled(), Log: p.log,
 		External: p.external,
 	})
 	if err != nil {
@@ -108,13 +110,13 @@ func (p *nodePart) describe(instance string, incarnation uint64) identity.Node {
 	c := p.cfg
 	labels, _ := clusterlabels.NewClusterLabels(c.Cluster.Labels) // Config.check has validated them.
 	return withFlagsFor06(identity.Node{
-		Cluster: c.Cluster.Name, ClusterID: c.Cluster.ID, Name: c.Node.Name, Instance: instance,
-		Address: c.Node.Address, OtherAddress: c.Node.OtherAddress, PublicAddress: c.publicAddress(c.Node.externalIPs),
+		Cluster: c.Cluster.Name, ClusterID: p.nodeNumber.self.ClusterID, Name: c.Node.Name, Instance: instance,
+		Address: c.Node.Address, OtherAddress: p.underlay.otherAddress, PublicAddress: c.publicAddress(c.Node.externalIPs),
 		PodCIDRs: c.Node.PodCIDRs, Chained: c.Cluster.Chained, MTU: p.datapath.device.MTU,
 		GossipKey: publicKey(p.signingKey), TunnelKeys: p.encryption.enc.Keys(), Encryption: c.Encryption.Mode,
 		VXLANPort: c.Node.VXLANPort, PeeringPort: c.Peering.Port, Transit: p.transit.entry(),
 		Subnets: p.datapath.bpf.Gateway().Attachment().Subnets(),
-		Number:  p.nodeNumber.number, Families: p.nodeNumber.self().Families, EncryptsPods: encryptsPods(c),
+		Number:  p.nodeNumber.self.Number, Families: p.nodeNumber.self.Families, EncryptsPods: c.encryptsPods(),
 		Release: version.Current(), Locality: c.Node.locality(c.Node.labeled), ClusterLabels: labels,
 		NativeRouting: p.datapath.bpf.Native() != nil,
 		DeniesPods:    p.datapath.bpf.Policies().Denials(), // so that peers keep asking during a restart

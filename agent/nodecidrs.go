@@ -15,7 +15,7 @@ import (
 // Their own agents cannot start.
 type nodeCIDRsPart struct {
 	noClose
-	cfg *Config
+	cfg Config
 }
 
 func (p *nodeCIDRsPart) Start(ctx context.Context, r *runner) error {

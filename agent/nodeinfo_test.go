@@ -72,7 +72,7 @@ func TestConfigFromNode(t *testing.T) {
 // Names that resolve only in this cluster are replaced with IPs for peers.
 func TestStoreEndpointsForOthers(t *testing.T) {
 	dial := func(context.Context, string, string) (net.Conn, error) { return nil, errors.New("no DNS") }
-	store := &storePart{resolver: &net.Resolver{PreferGo: true, Dial: dial}}
+	store := &etcdPart{resolver: &net.Resolver{PreferGo: true, Dial: dial}}
 	resolve := func(endpoints ...string) ([]string, error) { return store.resolveEndpoints(t.Context(), endpoints) }
 	const ip, name = "https://172.29.1.2:2379", "https://etcd-0.etcd.sys.svc:7961"
 	if got, err := resolve(ip); err != nil || !slices.Equal(got, []string{ip}) {

@@ -21,40 +21,54 @@ import (
 // and a conflict restarts the agent.
 type nodeNumberPart struct {
 	noClose
-	cfg   *Config
-	log   *slog.Logger
-	store *storePart
+	cfg       Config
+	log       *slog.Logger
+	clusterID *clusterIDPart
+	store     *storePart
 
-	// number is 0 unless the cluster is routed by address.
-	number uint16
+	// self is the node as far as it is known before the datapath loads. Its Number
+	// is 0 unless the cluster is routed by address.
+	self identity.Node
 	// taken is signaled if another node has the number.
 	taken chan struct{}
 }
 
 func (p *nodeNumberPart) Start(ctx context.Context, r *runner) error {
-	if !p.cfg.Cluster.RouteByAddress {
+	c := p.cfg
+	p.self = identity.Node{
+		Cluster: c.Cluster.Name, ClusterID: p.clusterID.id, Name: c.Node.Name, Address: c.Node.Address,
+		PodCIDRs: c.Node.PodCIDRs, Chained: c.Cluster.Chained, Encryption: c.Encryption.Mode,
+	}
+	if !c.Cluster.RouteByAddress {
 		return nil
 	}
+
+	p.self.Families = c.info(p.clusterID.id).Families()
 	p.taken = make(chan struct{}, 1)
 	r.Go(p.watch)
+	return p.findNumber(ctx)
+}
+
+// findNumber restores the saved number, or chooses a free one.
+func (p *nodeNumberPart) findNumber(ctx context.Context) error {
 	text, err := os.ReadFile(p.file())
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	if n, err := strconv.Atoi(strings.TrimSpace(string(text))); err == nil && n >= 1 && n <= identity.MaxNodeNumber {
-		p.number = uint16(n)
+		p.self.Number = uint16(n)
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, startupReadTimeout)
 	defer cancel()
-	reserved, err := p.store.etcd.List(ctx, identity.NumbersPrefix(p.cfg.Cluster.Name))
+	reserved, err := p.store.client.List(ctx, identity.NumbersPrefix(p.cfg.Cluster.Name))
 	if err != nil {
 		p.log.Info("choosing a node number without etcd", "error", err)
 	}
-	if p.number, err = clustermesh.FreeNumber(p.cfg.Cluster.Name, reserved); err != nil {
+	if p.self.Number, err = clustermesh.FreeNumber(p.cfg.Cluster.Name, reserved); err != nil {
 		return err
 	}
-	return statefile.Write(p.file(), fmt.Appendf(nil, "%d\n", p.number))
+	return statefile.Write(p.file(), fmt.Appendf(nil, "%d\n", p.self.Number))
 }
 
 func (p *nodeNumberPart) file() string { return filepath.Join(p.cfg.StateDir, "node-number") }
@@ -67,24 +81,11 @@ func (p *nodeNumberPart) watch(ctx context.Context) error {
 		return nil
 	case <-p.taken:
 	}
-	p.log.Warn("another node has this node's number; restarting with a new one", "number", p.number)
+	p.log.Warn("another node has this node's number; restarting with a new one", "number", p.self.Number)
 	if err := os.Remove(p.file()); err != nil {
 		return err
 	}
 	return ErrRenumbered
-}
-
-// self returns this node as described by the configuration.
-func (p *nodeNumberPart) self() identity.Node {
-	self := identity.Node{
-		Cluster: p.cfg.Cluster.Name, ClusterID: p.cfg.Cluster.ID, Name: p.cfg.Node.Name, Address: p.cfg.Node.Address,
-		PodCIDRs: p.cfg.Node.PodCIDRs,
-		Chained:  p.cfg.Cluster.Chained, Encryption: p.cfg.Encryption.Mode, Number: p.number,
-	}
-	if self.Numbered() {
-		self.Families = p.cfg.info().Families()
-	}
-	return self
 }
 
 // checkByAddress validates a configuration with cluster.routeByAddress.

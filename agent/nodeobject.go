@@ -11,7 +11,7 @@ import (
 // zone, its public address, and whether it may announce load balancer addresses.
 type nodeObjectPart struct {
 	noClose
-	cfg         *Config
+	cfg         Config
 	transit     *transitPart
 	node        *nodePart
 	services    *servicesPart

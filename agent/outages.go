@@ -16,14 +16,14 @@ import (
 // the rest of its cluster.
 type outagesPart struct {
 	noClose
-	cfg        *Config
+	cfg        Config
 	tables     *table.Tables
+	store      *storePart
 	encryption *encryptionPart
 	node       *nodePart
-	store      *storePart
 	probes     *probesPart
-	pathCheck  *pathCheckPart
 	gossip     *gossipPart
+	pathCheck  *pathCheckPart
 
 	monitor *outages.Monitor
 }

@@ -17,7 +17,7 @@ import (
 // override gossip in the liveness table.
 type pathCheckPart struct {
 	noClose
-	cfg      *Config
+	cfg      Config
 	log      *slog.Logger
 	tables   *table.Tables
 	datapath *datapathPart

@@ -29,13 +29,14 @@ const maxTokenEndpoints = 4
 
 // peeringPart serves the inter-cluster API, and connects and disconnects peers.
 type peeringPart struct {
-	cfg        *Config
+	cfg        Config
 	log        *slog.Logger
 	clock      wallclock.Clock
 	tables     *table.Tables
 	refusals   *table.Refusals
-	store      *storePart
+	etcd       *etcdPart
 	clusterID  *clusterIDPart
+	store      *storePart
 	transit    *transitPart
 	datapath   *datapathPart
 	encryption *encryptionPart
@@ -114,7 +115,7 @@ func (p *peeringPart) config(address netip.AddrPort, node *peering.NodeConfig) p
 	left := leftovers{tables: p.tables, channels: channels, bpf: p.datapath.bpf}
 	return peering.Config{
 		Self: p.node.info.NodeName(), Mesh: c.Gossip.Mesh, Cluster: p.node.clusterInfo,
-		Store: p.store.etcd, StoreEndpoints: c.Peering.StoreEndpoints, Resolve: p.store.resolveEndpoints,
+		Store: p.store.client, StoreEndpoints: c.Peering.StoreEndpoints, Resolve: p.etcd.resolveEndpoints,
 		Address: address, Endpoints: p.endpoints, Known: p.endpointsOf, Exposure: p.exposure,
 		TransitEndpoints: c.Peering.TransitEndpoints, DialTransit: p.transit.dial,
 		TransitChanged: p.transit.client.Kick, TransitProxy: c.Transit.LoadProxy,
@@ -172,14 +173,14 @@ func (c *Config) peeringAt(address netip.Addr) string {
 // administer connects to the local etcd as root.
 func (p *peeringPart) administer(ctx context.Context, authority *pki.Authority) (peerstore.Administrator, error) {
 	endpoints := p.cfg.KVStore.Endpoints
-	if p.store.slots != nil {
-		endpoints = p.store.slots
+	if p.etcd.slots != nil {
+		endpoints = p.etcd.slots
 	}
 	root, err := castore.RootConfig(endpoints, authority, p.clock.Now())
 	if err != nil {
 		return nil, err
 	}
-	root.Log, root.Dial = p.log, p.store.dialer()
+	root.Log, root.Dial = p.log, p.etcd.dialer()
 	access, err := etcd.OpenAccess(ctx, root)
 	if err != nil {
 		return nil, fmt.Errorf("users of the local etcd: %w", err)

@@ -20,23 +20,24 @@ import (
 // Its followers run from Start on, so every part that they call comes before it.
 type peersPart struct {
 	noClose
-	cfg         *Config
+	cfg         Config
 	log         *slog.Logger
 	clock       wallclock.Clock
 	tables      *table.Tables
 	refusals    *table.Refusals
 	credentials *credentialsPart
+	etcd        *etcdPart
 	store       *storePart
 	transit     *transitPart
 	encryption  *encryptionPart
 	node        *nodePart
+	lastKnown   *lastKnownPart
 	probes      *probesPart
 	gossip      *gossipPart
 	outages     *outagesPart
 	peering     *peeringPart
 	prune       *prunePart
 	followers   *followersPart
-	lastKnown   *lastKnownPart
 	scopes      *scopesPart
 
 	watches *peers.Peers
@@ -65,7 +66,7 @@ func (p *peersPart) config(ctx context.Context) peers.Config {
 		Claims: p.node.claims,
 		Dir:    p.cfg.peersDir(), Quota: p.cfg.Peering.Quota, MeshPort: p.cfg.Gossip.MeshPort,
 		Endpoints: k.Endpoints, CAFile: k.CAFile, CertFile: k.CertFile, KeyFile: k.KeyFile,
-		RenewOwn: p.credentials.renewOwn(), TryCert: p.store.tryCert,
+		RenewOwn: p.credentials.renewOwn(), TryCert: p.etcd.tryCert,
 		Follow: p.followers.newFollower, Changed: p.changed, Networks: p.peering.networks,
 		Peering: service, DialProxy: service.DialEtcdProxy, StoreDialer: service.StoreDialer,
 		OwnTransit: service.OwnTransit, RTT: service.RTT, WatchAccess: service.Decisions.WatchAccess,

@@ -18,17 +18,17 @@ import (
 // podsPart is the source of this node's pods.
 type podsPart struct {
 	noClose
-	cfg        *Config
+	cfg        Config
 	log        *slog.Logger
 	tables     *table.Tables
 	cilium     *ciliumPart
+	boot       *bootPart
 	store      *storePart
 	bigTCP     *bigTCPPart
 	node       *nodePart
 	identities *identitiesPart
 	kubernetes *kubernetesPart
 	policies   *policiesPart
-	boot       *bootPart
 	intercept  *interceptPart
 
 	// awaitVacated returns once no connection is balanced to an earlier pod with the same IP.
@@ -46,7 +46,7 @@ func (p *podsPart) Start(_ context.Context, r *runner) error {
 		File:         filepath.Join(p.cfg.StateDir, "endpoints.json"),
 		NamespaceDir: datapath.NamespaceDir(p.cfg.BPFFS),
 		Admit:        p.admit,
-		Away:         func() bool { return !p.store.etcd.Status().Connected },
+		Away:         func() bool { return !p.store.client.Status().Connected },
 		Encrypted:    p.cfg.Encryption.Mode != identity.EncryptOff,
 		OutsideChain: p.cilium.primary,
 		PeerPorts:    p.cilium.sharesPorts(),

@@ -26,7 +26,7 @@ import (
 // policiesPart enforces network policies.
 type policiesPart struct {
 	noClose
-	cfg         *Config
+	cfg         Config
 	log         *slog.Logger
 	clock       wallclock.Clock
 	tables      *table.Tables
@@ -34,10 +34,10 @@ type policiesPart struct {
 	store       *storePart
 	datapath    *datapathPart
 	node        *nodePart
-	services    *servicesPart
 	gatewayRows *gatewayRowsPart
-	gatewayPath *gatewayPathPart
+	services    *servicesPart
 	kubernetes  *kubernetesPart
+	gatewayPath *gatewayPathPart
 	inspection  *inspectionPart
 
 	// ask sends a query to a peer, through the service that also delivers the peers' queries.
@@ -69,12 +69,12 @@ func (p *policiesPart) config(ctx context.Context) (_ policies.Config, err error
 	meshPorts := []uint16{c.Gossip.Port, c.Gossip.MeshPort, c.Peering.Port, c.Transit.ClusterPort}
 	cfg := policies.Config{
 		Tables: p.tables, Node: p.node.info,
-		Store: p.store.etcd, Listed: p.store.listed, Mesh: p.store.channels,
+		Store: p.store.client, Listed: p.store.listed, Mesh: p.store.channels,
 		File: filepath.Join(c.StateDir, "policies.json"), Log: p.log, Now: p.clock.Now, Cilium: p.cilium.primary,
 		Keys: p.inspection.keys, Secrets: p.inspection.secrets, Mode: c.Policy.mode(),
-		MeshPorts:      append(meshPorts, c.Encryption.Ports...),
+		MeshPorts:      append(meshPorts, p.cilium.wireGuardPorts...),
 		StorePorts:     append(storePorts(c.KVStore.Endpoints), c.ControlPorts.ports()...),
-		WireGuardPorts: c.Encryption.Ports, TransitPort: c.Transit.Port, PeerPorts: c.peerPorts(),
+		WireGuardPorts: p.cilium.wireGuardPorts, TransitPort: c.Transit.Port, PeerPorts: c.peerPorts(),
 		JoinedHost:         c.Joined,
 		SetPolicyFrontends: p.services.balancer.SetPolicyFrontends,
 		SharesCiliumPorts:  p.cilium.sharesPorts(),

@@ -20,7 +20,7 @@ import (
 // probesPart probes the datapath to other nodes, to find blocked ports and path MTUs
 // and to measure RTTs.
 type probesPart struct {
-	cfg        *Config
+	cfg        Config
 	log        *slog.Logger
 	tables     *table.Tables
 	transit    *transitPart

@@ -10,16 +10,15 @@ import (
 // has the reconcilers remove it.
 type prunePart struct {
 	noClose
-	cfg         *Config
 	store       *storePart
 	transit     *transitPart
 	encryption  *encryptionPart
 	node        *nodePart
 	services    *servicesPart
 	kubernetes  *kubernetesPart
+	gatewayPath *gatewayPathPart
 	pods        *podsPart
 	gossip      *gossipPart
-	gatewayPath *gatewayPathPart
 
 	// pruneAll asks all reconcilers to prune.
 	pruneAll func()

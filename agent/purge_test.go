@@ -11,7 +11,7 @@ func TestPurgeRemovesOnlyKeys(t *testing.T) {
 	c := &Config{StateDir: t.TempDir()}
 	kept := filepath.Join(c.StateDir, "endpoints.json")
 	for _, name := range []string{
-		kept, string(c.credentialFiles()), c.peersDir(), c.transitDir(), c.gatewayDir(), (&gossipPart{cfg: c}).sealSecretFile(),
+		kept, string(c.credentialFiles()), c.peersDir(), c.transitDir(), c.gatewayDir(), (&gossipPart{cfg: *c}).sealSecretFile(),
 	} {
 		if err := os.WriteFile(name, nil, 0o600); err != nil {
 			t.Fatal(err)

@@ -13,7 +13,7 @@ import (
 
 // realIPsPart lets the host reach the real IPs of peers that are routed by address.
 type realIPsPart struct {
-	cfg      *Config
+	cfg      Config
 	tables   *table.Tables
 	store    *storePart
 	datapath *datapathPart

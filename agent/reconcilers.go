@@ -24,8 +24,8 @@ type reconcilersPart struct {
 	noClose
 	log        *slog.Logger
 	tables     *table.Tables
-	store      *storePart
 	clusterID  *clusterIDPart
+	store      *storePart
 	nodeNumber *nodeNumberPart
 	datapath   *datapathPart
 	routes     *routesPart
@@ -52,7 +52,7 @@ func (p *reconcilersPart) Start(_ context.Context, r *runner) error {
 		d.Targets(), services.FrontendsFirst{Tables: t, Frontends: d.Frontends()},
 	}, d.Targets())
 	addReconciler(p, r, "publications", t.Publications, &clustermesh.Publisher{
-		Store: p.store.etcd, Node: p.node.info, Assigned: p.clusterID.assigned,
+		Store: p.store.client, Node: p.node.info, Assigned: p.clusterID.assigned,
 		NumberTaken: func() { wakeUp(p.nodeNumber.taken) },
 	}, nil)
 	return nil

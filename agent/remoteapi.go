@@ -13,7 +13,7 @@ import (
 // remoteAPIPart serves users who reach the agent through the Kubernetes API server.
 type remoteAPIPart struct {
 	noClose
-	cfg        *Config
+	cfg        Config
 	log        *slog.Logger
 	tables     *table.Tables
 	localAPI   *localAPIPart

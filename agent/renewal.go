@@ -17,9 +17,9 @@ import (
 // [nodecreds.ErrChanged].
 type renewalPart struct {
 	noClose
-	cfg         *Config
+	cfg         Config
 	credentials *credentialsPart
-	store       *storePart
+	etcd        *etcdPart
 
 	// mode is the cluster's credential mode, once it has been read.
 	mode atomic.Pointer[string]
@@ -30,14 +30,14 @@ type renewalPart struct {
 func (p *renewalPart) Start(_ context.Context, r *runner) error {
 	r.api.Credentials = p.status
 	if p.cfg.nodeCredentials() {
-		r.GoNow(func(ctx context.Context) error { return p.credentials.keeper.Run(ctx, p.store.etcd) })
+		r.GoNow(func(ctx context.Context) error { return p.credentials.keeper.Run(ctx, p.etcd.client) })
 	}
 	r.GoNow(p.watchMode)
 	return nil
 }
 
 func (p *renewalPart) watchMode(ctx context.Context) error {
-	return nodecreds.WatchMode(ctx, p.store.etcd, func(mode string) error {
+	return nodecreds.WatchMode(ctx, p.etcd.client, func(mode string) error {
 		p.mode.Store(&mode)
 		if mode != api.CredentialsMigrating {
 			return nil
@@ -50,7 +50,7 @@ func (p *renewalPart) watchMode(ctx context.Context) error {
 func (p *renewalPart) migrate(ctx context.Context) error {
 	for k := p.credentials.keeper; k != nil && ctx.Err() == nil; wait.Sleep(ctx, time.Second) {
 		if p.cfg.nodeCredentials() {
-			if nodecreds.MarkMigrated(ctx, p.store.etcd, p.cfg.Node.Name) == nil {
+			if nodecreds.MarkMigrated(ctx, p.etcd.client, p.cfg.Node.Name) == nil {
 				return nil
 			}
 		} else if k.Renew(ctx) == nil {

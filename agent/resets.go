@@ -16,16 +16,16 @@ import (
 // active-passive Services after a failback.
 type resetsPart struct {
 	noClose
-	cfg          *Config
+	cfg          Config
 	log          *slog.Logger
 	tables       *table.Tables
+	store        *storePart
 	datapath     *datapathPart
 	node         *nodePart
 	services     *servicesPart
+	pathCheck    *pathCheckPart
 	gatewayProxy *gatewayProxyPart
 	l7Proxy      *l7ProxyPart
-	store        *storePart
-	pathCheck    *pathCheckPart
 }
 
 func (p *resetsPart) Start(ctx context.Context, r *runner) error {

@@ -12,16 +12,16 @@ import (
 
 // restrictionsPart keeps traffic from bypassing the Services' access controls.
 type restrictionsPart struct {
-	cfg         *Config
+	cfg         Config
 	log         *slog.Logger
 	tables      *table.Tables
 	cilium      *ciliumPart
 	store       *storePart
 	datapath    *datapathPart
 	upkeep      *upkeepPart
-	l7Proxy     *l7ProxyPart
 	node        *nodePart
 	gatewayRows *gatewayRowsPart
+	l7Proxy     *l7ProxyPart
 
 	rules *host.RestrictedRules
 }
@@ -32,7 +32,7 @@ func (p *restrictionsPart) Start(_ context.Context, r *runner) (err error) {
 	}
 	keeper := restricted.New(restricted.Config{
 		Tables: p.tables, Cluster: p.cfg.Cluster.Name, Log: p.log,
-		Complete: func() bool { return p.store.channels.IsUsable(p.cfg.Cluster.ID) },
+		Complete: func() bool { return p.store.channels.IsUsable(p.store.own().ID) },
 		SetRules: p.rules.Set, Reset: p.datapath.bpf.ResetUnproxied,
 		ProxyOutage: p.l7Proxy.proxies.Outage, Cilium: p.cilium.primary,
 		Publish: p.node.own.SetBypasses,

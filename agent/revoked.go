@@ -11,14 +11,14 @@ import (
 // still lists them as ready, and gossip no longer knows those nodes.
 type revokedPart struct {
 	noClose
-	cfg    *Config
+	cfg    Config
 	store  *storePart
 	gossip *gossipPart
 }
 
 func (p *revokedPart) Start(_ context.Context, r *runner) error {
 	if p.cfg.Kubernetes.Enabled() && p.cfg.nodeCredentials() {
-		r.Go(infallible(func(ctx context.Context) { nodecreds.WatchRevoked(ctx, p.store.etcd, p.quarantine) }))
+		r.Go(infallible(func(ctx context.Context) { nodecreds.WatchRevoked(ctx, p.store.client, p.quarantine) }))
 	}
 	return nil
 }

@@ -24,7 +24,7 @@ const (
 // etcds.
 type rosterPart struct {
 	noClose
-	cfg    *Config
+	cfg    Config
 	log    *slog.Logger
 	roster *clustermesh.Roster
 	store  *storePart
@@ -65,7 +65,7 @@ func (p *rosterPart) awaitOwnListing(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-time.After(rosterOfflineTimeout):
-			if !p.store.etcd.Status().Connected || time.Since(started) > rosterTimeout {
+			if !p.store.client.Status().Connected || time.Since(started) > rosterTimeout {
 				return
 			}
 		}

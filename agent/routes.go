@@ -12,8 +12,9 @@ import (
 // routesPart manages the node's routes into the mesh, and the service addresses on
 // which the node's L7 proxy accepts connections.
 type routesPart struct {
-	cfg        *Config
+	cfg        Config
 	nodeNumber *nodeNumberPart
+	underlay   *underlayPart
 	datapath   *datapathPart
 
 	kernel *host.Routes
@@ -25,8 +26,8 @@ type routesPart struct {
 
 func (p *routesPart) Start(context.Context, *runner) (err error) {
 	node := p.cfg.Node
-	self := p.nodeNumber.self()
-	if p.kernel, err = host.NewRoutes(p.datapath.device, node.Address, node.OtherAddress); err != nil {
+	self := p.nodeNumber.self
+	if p.kernel, err = host.NewRoutes(p.datapath.device, node.Address, p.underlay.otherAddress); err != nil {
 		return err
 	}
 

@@ -19,7 +19,7 @@ const visibleTimeout = 10 * time.Second
 // scopesPart tells the datapath what peers reach: the node's open ports, and their export scopes.
 type scopesPart struct {
 	noClose
-	cfg        *Config
+	cfg        Config
 	tables     *table.Tables
 	store      *storePart
 	datapath   *datapathPart
@@ -34,7 +34,7 @@ func (p *scopesPart) Start(_ context.Context, r *runner) error {
 	cfg := exports.Config{
 		Tables: p.tables, Node: p.node.info, Kernel: p.datapath.bpf.Scopes(),
 		AgentPorts: p.cfg.peerPorts(), MayServe: p.mayServe,
-		Complete: func() bool { return channels.IsUsable(p.cfg.Cluster.ID) }, Gone: channels.Gone,
+		Complete: func() bool { return channels.IsUsable(p.store.own().ID) }, Gone: channels.Gone,
 	}
 	if p.kubernetes.source != nil {
 		cfg.HostPorts = p.chainedHostPorts
@@ -108,7 +108,7 @@ func (p *scopesPart) visibleTo(ctx context.Context, peer string) (api.PeerVisibl
 	}
 	ctx, cancel := context.WithTimeout(ctx, visibleTimeout)
 	defer cancel()
-	l, err := visibility.List(ctx, p.store.etcd, p.cfg.Cluster.Name, peer, c.Peer().Scope.Export)
+	l, err := visibility.List(ctx, p.store.client, p.cfg.Cluster.Name, peer, c.Peer().Scope.Export)
 	if err != nil {
 		return api.PeerVisible{}, api.Unavailable("%w", err)
 	}

@@ -19,7 +19,7 @@ import (
 // servicesPart derives the frontends and targets that this node translates.
 type servicesPart struct {
 	noClose
-	cfg         *Config
+	cfg         Config
 	log         *slog.Logger
 	tables      *table.Tables
 	refusals    *table.Refusals
@@ -54,7 +54,7 @@ func (p *servicesPart) derive(_ context.Context, r *runner) error {
 	}
 
 	p.declarer = &services.Declarer{
-		Tables: p.tables, Store: p.store.etcd, Cluster: p.cfg.info(), Node: p.cfg.Node.Name, Refusals: p.refusals,
+		Tables: p.tables, Store: p.store.client, Cluster: p.cfg.info(p.node.info.ClusterID), Node: p.cfg.Node.Name, Refusals: p.refusals,
 		Guard:      services.Guard(p.cfg.Cluster.Name, p.tables, p.node.claims, p.store.channels.StoreAt),
 		Kubernetes: p.cfg.Kubernetes.Enabled(),
 	}

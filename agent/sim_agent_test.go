@@ -42,7 +42,7 @@ import (
 // stand in for those that need a kernel, a socket or gossip.
 type simAgent struct {
 	machine *simMachine
-	cfg     *Config
+	cfg     Config
 	log     *slog.Logger
 	clock   wallclock.Clock
 	tables  *table.Tables
@@ -95,7 +95,7 @@ func (a *simAgent) wire() []part {
 		gatewayPath = &gatewayPathPart{again: func() {}}
 		kubernetes  = new(kubernetesPart)
 		gossip      = new(gossipPart)
-		cilium      = new(ciliumPart)
+		cilium      = &ciliumPart{wireGuardPorts: cfg.Encryption.Ports}
 	)
 
 	renumberer := &podsPart{manager: pods.New(pods.Config{
@@ -109,7 +109,7 @@ func (a *simAgent) wire() []part {
 	gatewayObjects := new(gatewayObjectsPart)
 	lastKnown := &lastKnownPart{cfg: cfg, log: log, store: store, datapath: &a.datapath, node: node}
 	prune := &prunePart{
-		cfg: cfg, store: store, transit: transit, encryption: &a.encryption, node: node, services: services,
+		store: store, transit: transit, encryption: &a.encryption, node: node, services: services,
 		kubernetes: kubernetes, gossip: gossip, gatewayPath: gatewayPath,
 	}
 	followers := &followersPart{
@@ -124,7 +124,7 @@ func (a *simAgent) wire() []part {
 	a.peering = peeringPart{
 		cfg: cfg, log: log, clock: clock, tables: tables, refusals: refusals, store: store, clusterID: new(clusterIDPart),
 		transit: transit, datapath: &a.datapath, node: node, flows: new(flowsPart), policies: &a.policies,
-		gossip: gossip, keyring: new(keyringPart),
+		gossip: gossip, keyring: new(keyringPart), etcd: new(etcdPart),
 	}
 	a.peers = peersPart{
 		cfg: cfg, log: log, clock: clock, tables: tables, refusals: refusals, credentials: &credentialsPart{cfg: cfg},
@@ -145,7 +145,9 @@ func (a *simAgent) wire() []part {
 			cfg: cfg, log: log, tables: tables, store: store, lastKnown: lastKnown, gatewayObjects: gatewayObjects,
 		}),
 		simPart(services.derive),
-		set(&a.identities, identitiesPart{cfg: cfg, log: log, tables: tables, store: store}),
+		set(&a.identities, identitiesPart{
+			cfg: cfg, log: log, tables: tables, store: store, clusterID: &clusterIDPart{id: a.machine.id},
+		}),
 		&boundariesPart{cfg: cfg, tables: tables, store: store, node: node, services: services},
 		clusterDrain,
 		&reportPart{checks: []problems.Check{a.gatewayRows.problems, gatewayObjects.problems}},
@@ -196,12 +198,12 @@ func (p simStateDirPart) Start(_ context.Context, r *runner) error {
 
 type simStorePart struct{ *simAgent }
 
-func (a simStorePart) Close() error { return a.store.Close() }
+func (a simStorePart) Close() error { return a.etcd.Close() }
 
 func (a simStorePart) Start(_ context.Context, r *runner) error {
 	a.etcd = a.machine.world.etcds[a.cfg.Cluster.Name].client(a.machine)
 	a.store.cfg = a.cfg
-	a.store.watch(a.etcd, r)
+	a.store.watch(a.etcd, a.machine.id, r)
 	return nil
 }
 

@@ -226,7 +226,7 @@ func (a *simAgent) startKubernetes(_ context.Context, r *runner) error {
 	synced := make(chan struct{})
 	a.export = exportPart{cfg: a.cfg, store: &a.store}
 	a.export.exporter = clustermesh.NewExporter(clustermesh.ExporterConfig{
-		Cluster: a.cfg.info(), Node: a.cfg.Node.Name, Store: a.etcd, Tables: a.tables, Synced: synced, Log: a.log,
+		Cluster: a.cfg.info(a.machine.id), Node: a.cfg.Node.Name, Store: a.etcd, Tables: a.tables, Synced: synced, Log: a.log,
 		Tell: func(clustermesh.News) {},
 	})
 	r.problems.Register(a.export.exporter.Problems)

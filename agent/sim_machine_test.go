@@ -45,7 +45,7 @@ func newSimMachine(w *simWorld, node history.Node, id identity.ClusterID, number
 func (m *simMachine) config() Config {
 	cfg := Config{StateDir: m.dir}
 	cfg.Cluster.Name = m.Cluster
-	cfg.Cluster.ID = m.id
+	cfg.Cluster.ConfiguredID = m.id
 	cfg.Cluster.PodCIDRs = []netip.Prefix{netip.MustParsePrefix(fmt.Sprintf("10.%d.0.0/16", m.id))}
 	cfg.Cluster.ServiceCIDRs = []netip.Prefix{netip.MustParsePrefix(fmt.Sprintf("100.64.%d.0/24", m.id))}
 	cfg.Node.Name = m.Name
@@ -67,7 +67,7 @@ func (m *simMachine) start(skew time.Duration) error {
 		return err
 	}
 	a := &simAgent{
-		machine: m, cfg: new(m.config()), log: m.world.log.With("on", m.String()), clock: wallclock.Clock{Offset: skew},
+		machine: m, cfg: m.config(), log: m.world.log.With("on", m.String()), clock: wallclock.Clock{Offset: skew},
 		tables: tables, started: make(chan struct{}), ended: make(chan error, 1),
 	}
 

@@ -19,7 +19,7 @@ func TestPreviousReleaseFindsWhatItReads(t *testing.T) {
 	const capabilities = "aliases cluster-drain hubs id-aliases indirect-paths ipv4 ipv6 merge node-vxlan-port " +
 		"path-change real-ips route-by-address vxlan wireguard wireguard-if-asked"
 	for capability := range strings.FieldsSeq(capabilities) {
-		if !slices.Contains(new(Config).info().Capabilities, capability) {
+		if !slices.Contains(new(Config).info(1).Capabilities, capability) {
 			t.Errorf("the cluster's entry lacks %s", capability)
 		}
 	}

@@ -8,10 +8,10 @@ import (
 // startedPart ends the start: it takes the socket back from the gate.
 type startedPart struct {
 	noClose
-	cfg      *Config
+	cfg      Config
 	log      *slog.Logger
-	datapath *datapathPart
 	boot     *bootPart
+	datapath *datapathPart
 }
 
 func (p *startedPart) Start(context.Context, *runner) error {

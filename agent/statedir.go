@@ -20,7 +20,7 @@ const stateDirInterval, stateDirRetry = 10 * time.Second, time.Second
 // stateDirPart reports an unwritable state directory, and saves the pending
 // changes when it has recovered. It closes after the parts that write to it.
 type stateDirPart struct {
-	cfg *Config
+	cfg Config
 	log *slog.Logger
 }
 

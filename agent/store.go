@@ -2,70 +2,44 @@ package agent
 
 import (
 	"context"
-	"fmt"
-	"log/slog"
-	"net"
 	"slices"
 	"sync/atomic"
 	"time"
 
 	"causeway/agent/internal/peers"
 	"causeway/agent/internal/proxy"
-	"causeway/clustermesh"
 	"causeway/identity"
 	"causeway/kvstore"
-	"causeway/kvstore/etcd"
 )
 
-// storePart is the client of the local etcd, which need not be reachable yet. It
-// also holds the set of watched etcds, to which peersPart adds the peers'.
+// storePart holds the set of watched etcds, to which peersPart adds the peers'.
 type storePart struct {
-	cfg    *Config
-	log    *slog.Logger
-	roster *clustermesh.Roster
+	noClose
+	cfg       Config
+	etcd      *etcdPart
+	clusterID *clusterIDPart
 
-	etcd     kvstore.Store
+	client   kvstore.Store
 	channels *peers.Channels
 	// listed is closed when the tables have the local etcd's first listing, or its
 	// last known entries.
 	listed chan struct{}
 	// ownSynced is when a proxy first waited for the peers alone.
 	ownSynced atomic.Pointer[time.Time]
-	// resolver resolves the names of etcd's pods. It is nil if etcd does not
-	// run in Kubernetes.
-	resolver *net.Resolver
-	// slots holds the URLs of all pods that an installation's etcd may have.
-	slots []string
 }
 
-func (p *storePart) Start(ctx context.Context, r *runner) error {
-	k := p.cfg.KVStore
-	name := p.cfg.Cluster.Name
-	if err := p.setupResolver(); err != nil {
-		return err
-	}
-	etcd, err := etcd.Dial(ctx, etcd.Config{
-		Endpoints: k.Endpoints, Spare: p.slots, CAFile: k.CAFile, CertFile: k.CertFile, KeyFile: k.KeyFile,
-		Log: p.log.With("store", name), Dial: p.dialer(),
-		Inspect: true, Nodes: p.roster.Nodes,
-	})
-	if err != nil {
-		return fmt.Errorf("etcd of cluster %s: %w", name, err)
-	}
-
-	p.watch(etcd, r)
-	return p.reportMembers(ctx, r)
+func (p *storePart) Start(_ context.Context, r *runner) error {
+	p.watch(p.etcd.client, p.clusterID.id, r)
+	return nil
 }
 
 // watch makes etcd the local cluster's channel.
-func (p *storePart) watch(etcd kvstore.Store, r *runner) {
-	p.etcd = etcd
-	p.channels = peers.NewChannels(&peers.Channel{Cluster: p.cfg.Cluster.Name, ID: p.cfg.Cluster.ID, Local: true, Store: etcd})
+func (p *storePart) watch(etcd kvstore.Store, id identity.ClusterID, r *runner) {
+	p.client = etcd
+	p.channels = peers.NewChannels(&peers.Channel{Cluster: p.cfg.Cluster.Name, ID: id, Local: true, Store: etcd})
 	p.listed = make(chan struct{})
 	r.api.Channels = p.channels
 }
-
-func (p *storePart) Close() error { return p.etcd.Close() }
 
 // own returns the local cluster's channel.
 func (p *storePart) own() *peers.Channel { return p.channels.Own() }

@@ -20,8 +20,9 @@ import (
 // peers, and keeps the transit process running while there is a configuration.
 type transitPart struct {
 	noClose
-	cfg        *Config
+	cfg        Config
 	log        *slog.Logger
+	cilium     *ciliumPart
 	companions *companionsPart
 
 	client *transit.Client
@@ -36,7 +37,7 @@ func (p *transitPart) Start(_ context.Context, r *runner) (err error) {
 	p.client, err = transit.NewClient(p.cfg.transitDir(), transit.Self{
 		Cluster: p.cfg.Cluster.Name, Node: p.cfg.Node.Name, Address: p.cfg.Node.Address,
 		Port: t.Port, ClusterPort: t.ClusterPort, ForwardPort: t.ForwardPort,
-		WireGuardPorts: [2]uint16(p.cfg.Encryption.Ports),
+		WireGuardPorts: [2]uint16(p.cilium.wireGuardPorts),
 	})
 	if err != nil {
 		return err

@@ -28,9 +28,10 @@ const (
 // the cluster's nodes.
 type transitConfigPart struct {
 	noClose
-	cfg        *Config
+	cfg        Config
 	log        *slog.Logger
 	tables     *table.Tables
+	etcd       *etcdPart
 	store      *storePart
 	transit    *transitPart
 	node       *nodePart
@@ -176,7 +177,7 @@ func (p *transitConfigPart) peersByTransit() (peers []transit.Peer) {
 // empty counts as synced only after a grace period, which matters only if there
 // is an earlier configuration to protect.
 func (p *transitConfigPart) knowsNodes() bool {
-	return p.store.channels.IsUsable(p.cfg.Cluster.ID) || (!p.restored && p.store.own().Follower.State().Synced)
+	return p.store.channels.IsUsable(p.store.own().ID) || (!p.restored && p.store.own().Follower.State().Synced)
 }
 
 // derive returns the configuration, or nil if this node needs no process.
@@ -260,7 +261,7 @@ func (p *transitConfigPart) storeAddresses(ctx context.Context) []string {
 	ctx, cancel := context.WithTimeout(ctx, transitLookupTimeout)
 	defer cancel()
 	p.resolved = time.Now()
-	endpoints, err := p.store.resolveEndpoints(ctx, p.cfg.KVStore.Endpoints)
+	endpoints, err := p.etcd.resolveEndpoints(ctx, p.cfg.KVStore.Endpoints)
 	if err != nil {
 		p.log.Debug("failed to look up etcd for transit peers; will retry", "error", err)
 		return p.etcdAddresses

@@ -20,7 +20,7 @@ const maxUIConnections = 512
 // uiPart serves the read-only routes of the local API to the shared UI, over mTLS.
 type uiPart struct {
 	noClose
-	cfg      *Config
+	cfg      Config
 	clock    wallclock.Clock
 	localAPI *localAPIPart
 	peering  *peeringPart

@@ -19,7 +19,7 @@ import (
 // underlayPart finds the interface between nodes, and derives the pod MTUs from it.
 type underlayPart struct {
 	noClose
-	cfg        *Config
+	cfg        Config
 	log        *slog.Logger
 	nodeNumber *nodeNumberPart
 
@@ -27,18 +27,21 @@ type underlayPart struct {
 	// linkMTU is the interface's MTU, which may exceed mtu.Underlay.
 	linkMTU int
 	mtu     tunnels.MTUs
+	// otherAddress is node.otherAddress, if an interface has it.
+	otherAddress netip.Addr
 }
 
 func (p *underlayPart) Start(_ context.Context, r *runner) (err error) {
 	node := p.cfg.Node.Address
-	self := p.nodeNumber.self()
+	self := p.nodeNumber.self
 	if p.index, p.linkMTU, err = underlay.FindUnderlay(node); err != nil {
 		return cmp.Or(datapath.Check(host.ProbeNftables), err) // report an unsupported machine first
 	}
 	if other := p.cfg.Node.OtherAddress; other.IsValid() {
 		if _, _, err := underlay.FindUnderlay(other); err != nil {
 			p.log.Warn("ignoring the node's address in the other IP family", "address", other, "error", err)
-			p.cfg.Node.OtherAddress = netip.Addr{}
+		} else {
+			p.otherAddress = other
 		}
 	}
 

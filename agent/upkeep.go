@@ -15,7 +15,7 @@ import (
 // upkeepPart repairs the kernel state that other programs may remove. WireGuard
 // and its routes repair themselves. Later parts may add checks in their Start.
 type upkeepPart struct {
-	cfg        *Config
+	cfg        Config
 	log        *slog.Logger
 	cilium     *ciliumPart
 	vxlanPort  *vxlanPortPart
@@ -48,7 +48,7 @@ func (p *upkeepPart) Start(_ context.Context, r *runner) (err error) {
 	}
 	device := p.datapath.device
 	p.checks.Add(vxlan.NewReconciler(p.datapath.vxlan, device, p.datapath.bpf.AttachTunnel).Keep)
-	if self := p.nodeNumber.self(); self.Chained {
+	if self := p.nodeNumber.self; self.Chained {
 		// Apply it now, or the first pass would count it as a repair.
 		if err := host.PrepareForProxies(device, self.HasIPv6()); err != nil {
 			return errors.Join(err, p.Close())

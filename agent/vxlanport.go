@@ -15,7 +15,7 @@ import (
 // vxlanPortPart leaves the VXLAN port to the primary CNI plugin, if that needs it.
 type vxlanPortPart struct {
 	noClose
-	cfg *Config
+	cfg Config
 }
 
 // Start fails if the primary CNI plugin needs the port, after releasing the port

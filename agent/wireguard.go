@@ -16,20 +16,24 @@ import (
 // wireGuardPart creates the WireGuard devices, without keys, in the background.
 // Userspace WireGuard takes longer to start than the BPF programs to load.
 type wireGuardPart struct {
-	cfg        *Config
+	cfg        Config
 	log        *slog.Logger
-	companions *companionsPart
+	cilium     *ciliumPart
 	nodeNumber *nodeNumberPart
+	companions *companionsPart
 	underlay   *underlayPart
 
+	// deviceName is the prefix of the devices' names.
+	deviceName string
 	// wait waits for the devices. It may be called more than once.
 	wait func()
 }
 
-func (p *wireGuardPart) Start(ctx context.Context, _ *runner) error {
+func (p *wireGuardPart) Start(ctx context.Context, _ *runner) (err error) {
 	p.wait = func() {}
-	self := p.nodeNumber.self()
-	if err := p.cfg.nameWireGuard(self.TunnelAddress(0)); err != nil {
+	self := p.nodeNumber.self
+	p.deviceName, err = p.cfg.nameWireGuard(p.cilium.wireGuardName, self.TunnelAddress(0))
+	if err != nil {
 		return err
 	}
 
@@ -48,13 +52,13 @@ func (p *wireGuardPart) Close() error {
 // config returns the WireGuard settings from the configuration.
 func (p *wireGuardPart) config() (wireguard.Config, error) {
 	c := p.cfg.Encryption
-	self := p.nodeNumber.self()
+	self := p.nodeNumber.self
 	program, err := os.Executable()
 	if err != nil {
 		return wireguard.Config{}, fmt.Errorf("locate this binary to run userspace WireGuard: %w", err)
 	}
 	cfg := wireguard.Config{
-		StateDir: filepath.Join(p.cfg.StateDir, "wireguard"), Node: p.cfg.Node.Address, Name: c.DeviceName,
+		StateDir: filepath.Join(p.cfg.StateDir, "wireguard"), Node: p.cfg.Node.Address, Name: p.deviceName,
 		Kind: c.Kind, Group: p.companions.wireGuard,
 		Command: []string{program, "wireguard"}, MTU: underlay.WireGuardMTU(p.underlay.mtu.Underlay, p.cfg.Node.Address),
 		VXLANPort: p.cfg.Node.VXLANPort, Log: p.log,
@@ -63,7 +67,7 @@ func (p *wireGuardPart) config() (wireguard.Config, error) {
 	cfg.Keepalive, _ = time.ParseDuration(c.Keepalive) // validated with the configuration
 	for slot := range uint8(identity.TunnelSlots) {
 		cfg.Tunnel[slot], cfg.MeshTunnel[slot] = self.TunnelAddress(slot), self.MeshTunnelAddress(slot)
-		cfg.Ports[slot] = c.Ports[slot]
+		cfg.Ports[slot] = p.cilium.wireGuardPorts[slot]
 	}
 	return cfg, nil
 }

@@ -18,9 +18,9 @@ import (
 // The status lists problems in the order of their registration, which users see. Parts
 // whose problems belong further down than their start have them registered here.
 //
-// The parts cilium, clusterID, underlay and datapath fill in the settings of cfg
-// that depend on the node. The others only read it.
-func wire(cfg *Config, log *slog.Logger, clock wallclock.Clock, tables *table.Tables) []part {
+// Each part has its own copy of cfg, which has what the administrator has set. For the
+// settings that the agent resolves, see effectiveConfigPart.
+func wire(cfg Config, log *slog.Logger, clock wallclock.Clock, tables *table.Tables) []part {
 	refusals := table.NewRefusals()
 	roster := clustermesh.NewRoster(tables, identity.NodeName{Cluster: cfg.Cluster.Name, Node: cfg.Node.Name})
 	var parts []part
@@ -42,19 +42,20 @@ func wire(cfg *Config, log *slog.Logger, clock wallclock.Clock, tables *table.Ta
 	// Connect to etcd, and determine the cluster ID and the node number, which the
 	// datapath needs when it loads.
 	credentials := add(&parts, &credentialsPart{cfg: cfg, log: log, clock: clock})
-	store := add(&parts, &storePart{cfg: cfg, log: log, roster: roster})
-	add(&parts, &renewalPart{cfg: cfg, credentials: credentials, store: store})
-	clusterID := add(&parts, &clusterIDPart{cfg: cfg, log: log, store: store})
-	nodeNumber := add(&parts, &nodeNumberPart{cfg: cfg, log: log, store: store})
+	etcd := add(&parts, &etcdPart{cfg: cfg, log: log, roster: roster})
+	add(&parts, &renewalPart{cfg: cfg, credentials: credentials, etcd: etcd})
+	clusterID := add(&parts, &clusterIDPart{cfg: cfg, log: log, etcd: etcd})
+	store := add(&parts, &storePart{cfg: cfg, etcd: etcd, clusterID: clusterID})
+	nodeNumber := add(&parts, &nodeNumberPart{cfg: cfg, log: log, clusterID: clusterID, store: store})
 
 	// Start the companion processes and examine the network. Transit links and userspace
 	// WireGuard come up while the BPF programs load.
 	companions := add(&parts, &companionsPart{cfg: cfg, log: log})
-	transit := add(&parts, &transitPart{cfg: cfg, log: log, companions: companions})
+	transit := add(&parts, &transitPart{cfg: cfg, log: log, cilium: cilium, companions: companions})
 	underlay := add(&parts, &underlayPart{cfg: cfg, log: log, nodeNumber: nodeNumber})
 	hostGuard := add(&parts, &hostGuardPart{cfg: cfg, nodeNumber: nodeNumber, underlay: underlay})
 	wireGuard := add(&parts, &wireGuardPart{
-		cfg: cfg, log: log, nodeNumber: nodeNumber, underlay: underlay, companions: companions,
+		cfg: cfg, log: log, cilium: cilium, nodeNumber: nodeNumber, companions: companions, underlay: underlay,
 	})
 
 	// Set up the kernel. The BPF programs come before encryption, because their guard
@@ -62,8 +63,10 @@ func wire(cfg *Config, log *slog.Logger, clock wallclock.Clock, tables *table.Ta
 	datapath := add(&parts, &datapathPart{
 		cfg: cfg, log: log, tables: tables, cilium: cilium, nodeNumber: nodeNumber, underlay: underlay,
 	})
-	routes := add(&parts, &routesPart{cfg: cfg, nodeNumber: nodeNumber, datapath: datapath})
-	firewall := add(&parts, &firewallPart{cfg: cfg, log: log, nodeNumber: nodeNumber, datapath: datapath})
+	routes := add(&parts, &routesPart{cfg: cfg, nodeNumber: nodeNumber, underlay: underlay, datapath: datapath})
+	firewall := add(&parts, &firewallPart{
+		cfg: cfg, log: log, cilium: cilium, nodeNumber: nodeNumber, datapath: datapath,
+	})
 	add(&parts, &conntrackPart{cfg: cfg, tables: tables, firewall: firewall})
 	encryption := add(&parts, &encryptionPart{
 		cfg: cfg, log: log, tables: tables, store: store, nodeNumber: nodeNumber, transit: transit,
@@ -71,28 +74,26 @@ func wire(cfg *Config, log *slog.Logger, clock wallclock.Clock, tables *table.Ta
 	})
 	upkeep := add(&parts, &upkeepPart{
 		cfg: cfg, log: log, cilium: cilium, vxlanPort: vxlanPort, nodeNumber: nodeNumber, underlay: underlay,
-		datapath: datapath, routes: routes, firewall: firewall, hostGuard: hostGuard,
+		hostGuard: hostGuard, datapath: datapath, routes: routes, firewall: firewall,
 	})
 	bigTCP := add(&parts, &bigTCPPart{cfg: cfg, log: log, tables: tables, datapath: datapath, upkeep: upkeep})
 
 	// Create the sources of the tables, and restore their saved state. The gateway's rows
 	// come before the Services, which must not be programmed without their access controls.
 	node := add(&parts, &nodePart{
-		cfg: cfg, log: log, tables: tables, nodeNumber: nodeNumber, transit: transit, datapath: datapath,
-		encryption: encryption, store: store,
+		cfg: cfg, log: log, tables: tables, store: store, nodeNumber: nodeNumber, transit: transit,
+		underlay: underlay, datapath: datapath, encryption: encryption,
 	})
 	lastKnown := add(&parts, &lastKnownPart{cfg: cfg, log: log, store: store, datapath: datapath, node: node})
-	gatewayObjects := add(&parts, &gatewayObjectsPart{
-		cfg: cfg, log: log, tables: tables, store: store, clock: clock,
-	})
+	gatewayObjects := add(&parts, &gatewayObjectsPart{cfg: cfg, log: log, clock: clock, tables: tables, store: store})
 	gatewayRows := add(&parts, &gatewayRowsPart{
 		cfg: cfg, log: log, tables: tables, store: store, lastKnown: lastKnown, gatewayObjects: gatewayObjects,
 	})
 	services := add(&parts, &servicesPart{
 		cfg: cfg, log: log, tables: tables, refusals: refusals, cilium: cilium, store: store, routes: routes,
-		node: node, gatewayRows: gatewayRows, upkeep: upkeep,
+		upkeep: upkeep, node: node, gatewayRows: gatewayRows,
 	})
-	identities := add(&parts, &identitiesPart{cfg: cfg, log: log, tables: tables, store: store})
+	identities := add(&parts, &identitiesPart{cfg: cfg, log: log, tables: tables, clusterID: clusterID, store: store})
 	add(&parts, &boundariesPart{cfg: cfg, tables: tables, store: store, node: node, services: services})
 	clusterDrain := add(&parts, &clusterDrainPart{
 		cfg: cfg, log: log, clock: clock, tables: tables, store: store, services: services,
@@ -106,16 +107,15 @@ func wire(cfg *Config, log *slog.Logger, clock wallclock.Clock, tables *table.Ta
 	// Prepare the watch of Kubernetes and the path of external clients. The API server
 	// need not be reachable yet.
 	kubernetes := add(&parts, &kubernetesPart{
-		cfg: cfg, log: log, tables: tables, refusals: refusals, cilium: cilium, services: services,
+		cfg: cfg, log: log, tables: tables, refusals: refusals, cilium: cilium, clusterID: clusterID,
+		services: services,
 	})
 	gatewayPath := add(&parts, &gatewayPathPart{
 		cfg: cfg, log: log, tables: tables, store: store, datapath: datapath, routes: routes, upkeep: upkeep,
 		node: node, gatewayRows: gatewayRows, kubernetes: kubernetes,
 	})
 	report(&parts, kubernetes.problems)
-	add(&parts, &interfacesPart{
-		log: log, datapath: datapath, services: services, gatewayPath: gatewayPath, node: node,
-	})
+	add(&parts, &interfacesPart{log: log, datapath: datapath, node: node, services: services, gatewayPath: gatewayPath})
 	handover := add(&parts, &handoverPart{
 		cfg: cfg, log: log, tables: tables, datapath: datapath, services: services, kubernetes: kubernetes,
 	})
@@ -125,9 +125,9 @@ func wire(cfg *Config, log *slog.Logger, clock wallclock.Clock, tables *table.Ta
 		cfg: cfg, log: log, credentials: credentials, store: store, kubernetes: kubernetes,
 	})
 	policies := add(&parts, &policiesPart{
-		cfg: cfg, log: log, tables: tables, cilium: cilium, store: store, datapath: datapath, node: node,
-		services: services, gatewayPath: gatewayPath, kubernetes: kubernetes, inspection: inspection,
-		gatewayRows: gatewayRows, clock: clock,
+		cfg: cfg, log: log, clock: clock, tables: tables, cilium: cilium, store: store, datapath: datapath,
+		node: node, gatewayRows: gatewayRows, services: services, kubernetes: kubernetes, gatewayPath: gatewayPath,
+		inspection: inspection,
 	})
 	flowCollector := add(&parts, &flowCollectorPart{
 		cfg: cfg, log: log, tables: tables, store: store, datapath: datapath, node: node, services: services,
@@ -137,41 +137,38 @@ func wire(cfg *Config, log *slog.Logger, clock wallclock.Clock, tables *table.Ta
 		cfg: cfg, tables: tables, store: store, datapath: datapath, node: node, kubernetes: kubernetes,
 	})
 	pods := add(&parts, &podsPart{
-		cfg: cfg, log: log, tables: tables, cilium: cilium, store: store, bigTCP: bigTCP, node: node,
-		identities: identities, kubernetes: kubernetes, policies: policies, boot: boot, intercept: intercept,
+		cfg: cfg, log: log, tables: tables, cilium: cilium, boot: boot, store: store, bigTCP: bigTCP, node: node,
+		identities: identities, kubernetes: kubernetes, policies: policies, intercept: intercept,
 	})
 	add(&parts, &podUpkeepPart{upkeep: upkeep, pods: pods})
 	add(&parts, &identityRenewalPart{log: log, roster: roster, identities: identities, pods: pods})
 	add(&parts, &workloadIdentityPart{
-		cfg: cfg, log: log, tables: tables, credentials: credentials, store: store, services: services,
+		cfg: cfg, log: log, tables: tables, credentials: credentials, store: store, node: node, services: services,
 		kubernetes: kubernetes,
 	})
 	departed := add(&parts, &departedPart{
 		cfg: cfg, log: log, tables: tables, roster: roster, credentials: credentials, store: store,
 		kubernetes: kubernetes,
 	})
-	add(&parts, &externalBackendsPart{
-		cfg: cfg, log: log, store: store, node: node, kubernetes: kubernetes, pods: pods,
-	})
+	add(&parts, &externalBackendsPart{cfg: cfg, log: log, store: store, node: node, kubernetes: kubernetes, pods: pods})
 
 	// Create the protocols between nodes. Gossip and the path check send their probes
 	// through the datapath, and the exporter announces its entries through gossip.
 	probes := add(&parts, &probesPart{
-		cfg: cfg, log: log, tables: tables, transit: transit, datapath: datapath, encryption: encryption,
-		node: node,
+		cfg: cfg, log: log, tables: tables, transit: transit, datapath: datapath, encryption: encryption, node: node,
 	})
 	gossip := add(&parts, &gossipPart{
 		cfg: cfg, log: log, tables: tables, refusals: refusals, store: store, node: node, gatewayPath: gatewayPath,
 		probes: probes,
 	})
 	add(&parts, &nodeObjectPart{
-		cfg: cfg, transit: transit, node: node, services: services, kubernetes: kubernetes,
-		gatewayPath: gatewayPath, gossip: gossip,
+		cfg: cfg, transit: transit, node: node, services: services, kubernetes: kubernetes, gatewayPath: gatewayPath,
+		gossip: gossip,
 	})
 	export := add(&parts, &exportPart{
-		cfg: cfg, log: log, tables: tables, store: store, services: services, kubernetes: kubernetes,
-		policies: policies, departed: departed, gossip: gossip, boot: boot, gatewayRows: gatewayRows,
-		credentials: credentials, node: node, handover: handover,
+		cfg: cfg, log: log, tables: tables, boot: boot, credentials: credentials, store: store, node: node,
+		gatewayRows: gatewayRows, services: services, kubernetes: kubernetes, handover: handover, policies: policies,
+		departed: departed, gossip: gossip,
 	})
 	report(&parts, gatewayObjects.problems, probes.problems, gossip.problems)
 	pathCheck := add(&parts, &pathCheckPart{
@@ -179,8 +176,8 @@ func wire(cfg *Config, log *slog.Logger, clock wallclock.Clock, tables *table.Ta
 	})
 	add(&parts, &probeRepliesPart{probes: probes, gossip: gossip, pathCheck: pathCheck})
 	outages := add(&parts, &outagesPart{
-		cfg: cfg, tables: tables, encryption: encryption, node: node, probes: probes, pathCheck: pathCheck,
-		gossip: gossip, store: store,
+		cfg: cfg, tables: tables, store: store, encryption: encryption, node: node, probes: probes, gossip: gossip,
+		pathCheck: pathCheck,
 	})
 	keyring := add(&parts, &keyringPart{log: log, store: store, gossip: gossip})
 	add(&parts, &revokedPart{cfg: cfg, store: store, gossip: gossip})
@@ -188,62 +185,61 @@ func wire(cfg *Config, log *slog.Logger, clock wallclock.Clock, tables *table.Ta
 
 	// Create the protocol between clusters.
 	peering := add(&parts, &peeringPart{
-		cfg: cfg, log: log, clock: clock, tables: tables, refusals: refusals, store: store, clusterID: clusterID,
-		transit: transit, datapath: datapath, node: node, flows: flows, policies: policies, gossip: gossip,
-		keyring: keyring, encryption: encryption,
+		cfg: cfg, log: log, clock: clock, tables: tables, refusals: refusals, etcd: etcd, clusterID: clusterID,
+		store: store, transit: transit, datapath: datapath, encryption: encryption, node: node, flows: flows,
+		policies: policies, gossip: gossip, keyring: keyring,
 	})
 
 	// Supervise the proxies, which are configured from the Services and the policies.
 	gatewayProxy := add(&parts, &gatewayProxyPart{
-		cfg: cfg, log: log, tables: tables, store: store, datapath: datapath, node: node, services: services,
-		gatewayRows: gatewayRows, kubernetes: kubernetes, flowCollector: flowCollector, gatewayPath: gatewayPath,
-		probes: probes, companions: companions, policies: policies,
+		cfg: cfg, log: log, tables: tables, store: store, companions: companions, datapath: datapath, node: node,
+		gatewayRows: gatewayRows, services: services, kubernetes: kubernetes, gatewayPath: gatewayPath,
+		policies: policies, flowCollector: flowCollector, probes: probes,
 	})
 	add(&parts, &gatewayAPIPart{
-		cfg: cfg, tables: tables, gatewayObjects: gatewayObjects, gatewayRows: gatewayRows,
-		gatewayPath: gatewayPath, policies: policies, gatewayProxy: gatewayProxy,
+		cfg: cfg, tables: tables, gatewayObjects: gatewayObjects, gatewayRows: gatewayRows, gatewayPath: gatewayPath,
+		policies: policies, gatewayProxy: gatewayProxy,
 	})
 	l7Proxy := add(&parts, &l7ProxyPart{
-		cfg: cfg, log: log, tables: tables, store: store, datapath: datapath, node: node, services: services,
-		gatewayRows: gatewayRows, inspection: inspection, policies: policies, flowCollector: flowCollector,
-		probes: probes, gatewayProxy: gatewayProxy, companions: companions,
+		cfg: cfg, log: log, tables: tables, store: store, companions: companions, datapath: datapath, node: node,
+		gatewayRows: gatewayRows, services: services, inspection: inspection, policies: policies,
+		flowCollector: flowCollector, probes: probes, gatewayProxy: gatewayProxy,
 	})
 	add(&parts, &restrictionsPart{
 		cfg: cfg, log: log, tables: tables, cilium: cilium, store: store, datapath: datapath, upkeep: upkeep,
-		l7Proxy: l7Proxy, node: node, gatewayRows: gatewayRows,
+		node: node, gatewayRows: gatewayRows, l7Proxy: l7Proxy,
 	})
 	add(&parts, &resetsPart{
-		cfg: cfg, log: log, tables: tables, datapath: datapath, node: node, services: services,
-		gatewayProxy: gatewayProxy, l7Proxy: l7Proxy, store: store, pathCheck: pathCheck,
+		cfg: cfg, log: log, tables: tables, store: store, datapath: datapath, node: node, services: services,
+		pathCheck: pathCheck, gatewayProxy: gatewayProxy, l7Proxy: l7Proxy,
 	})
 	add(&parts, &connectMovesPart{log: log, tables: tables, datapath: datapath, probes: probes})
 
 	// Contact other nodes, and watch the etcds. Handshakes and peers start their tasks
 	// immediately, so the parts that those call, or whose callbacks they use, are above.
 	prune := add(&parts, &prunePart{
-		cfg: cfg, store: store, transit: transit, encryption: encryption, node: node, services: services,
-		kubernetes: kubernetes, pods: pods, gossip: gossip, gatewayPath: gatewayPath,
+		store: store, transit: transit, encryption: encryption, node: node, services: services,
+		kubernetes: kubernetes, gatewayPath: gatewayPath, pods: pods, gossip: gossip,
 	})
 	followers := add(&parts, &followersPart{
 		cfg: cfg, log: log, clock: clock, tables: tables, refusals: refusals, roster: roster, store: store,
-		transit: transit, datapath: datapath, node: node, services: services, identities: identities,
-		export: export, prune: prune, lastKnown: lastKnown, gatewayRows: gatewayRows,
+		transit: transit, datapath: datapath, node: node, lastKnown: lastKnown, gatewayRows: gatewayRows,
+		services: services, identities: identities, export: export, prune: prune,
 	})
 	add(&parts, &handshakesPart{encryption: encryption})
 	scopes := add(&parts, &scopesPart{
 		cfg: cfg, tables: tables, store: store, datapath: datapath, node: node, kubernetes: kubernetes,
 	})
 	peers := add(&parts, &peersPart{
-		cfg: cfg, log: log, clock: clock, tables: tables, refusals: refusals, credentials: credentials,
-		store: store, transit: transit, encryption: encryption, node: node, probes: probes, gossip: gossip,
-		outages: outages, peering: peering, prune: prune, followers: followers, lastKnown: lastKnown,
-		scopes: scopes,
+		cfg: cfg, log: log, clock: clock, tables: tables, refusals: refusals, credentials: credentials, etcd: etcd,
+		store: store, transit: transit, encryption: encryption, node: node, lastKnown: lastKnown, probes: probes,
+		gossip: gossip, outages: outages, peering: peering, prune: prune, followers: followers, scopes: scopes,
 	})
 	add(&parts, &clusterDrainAPIPart{clusterDrain: clusterDrain, peers: peers})
 
 	// Serve DNS, and configure what depends on the set of peers.
 	globalDNS := add(&parts, &globalDNSPart{
-		cfg: cfg, log: log, tables: tables, store: store, kubernetes: kubernetes, companions: companions,
+		cfg: cfg, log: log, tables: tables, store: store, companions: companions, kubernetes: kubernetes,
 		gossip: gossip,
 	})
 	add(&parts, &hostDNSPart{
@@ -252,8 +248,8 @@ func wire(cfg *Config, log *slog.Logger, clock wallclock.Clock, tables *table.Ta
 	add(&parts, &dnsDelegationPart{cfg: cfg, tables: tables, globalDNS: globalDNS})
 	add(&parts, &rosterPart{cfg: cfg, log: log, roster: roster, store: store, peers: peers})
 	add(&parts, &transitConfigPart{
-		cfg: cfg, log: log, tables: tables, store: store, transit: transit, node: node, kubernetes: kubernetes,
-		peering: peering,
+		cfg: cfg, log: log, tables: tables, etcd: etcd, store: store, transit: transit, node: node,
+		kubernetes: kubernetes, peering: peering,
 	})
 
 	// Apply the tables to the kernel. The saved peers are known by now, so the first prune
@@ -263,11 +259,11 @@ func wire(cfg *Config, log *slog.Logger, clock wallclock.Clock, tables *table.Ta
 		handover: handover,
 	})
 	vacate := add(&parts, &vacatePart{
-		log: log, tables: tables, store: store, datapath: datapath, node: node, services: services,
-		gatewayProxy: gatewayProxy, l7Proxy: l7Proxy, pods: pods,
+		log: log, tables: tables, store: store, datapath: datapath, node: node, services: services, pods: pods,
+		gatewayProxy: gatewayProxy, l7Proxy: l7Proxy,
 	})
 	add(&parts, &reconcilersPart{
-		log: log, tables: tables, store: store, clusterID: clusterID, nodeNumber: nodeNumber, datapath: datapath,
+		log: log, tables: tables, clusterID: clusterID, store: store, nodeNumber: nodeNumber, datapath: datapath,
 		routes: routes, encryption: encryption, node: node, vacate: vacate,
 	})
 	add(&parts, &retractPart{
@@ -285,6 +281,9 @@ func wire(cfg *Config, log *slog.Logger, clock wallclock.Clock, tables *table.Ta
 	add(&parts, &joinedPart{cfg: cfg, tables: tables, store: store})
 	add(&parts, &nodeCIDRsPart{cfg: cfg})
 	add(&parts, &limitationsPart{cfg: cfg, tables: tables, kubernetes: kubernetes})
+	add(&parts, &effectiveConfigPart{
+		cfg: cfg, cilium: cilium, clusterID: clusterID, underlay: underlay, wireGuard: wireGuard, datapath: datapath,
+	})
 	add(&parts, &historyPart{
 		cfg: cfg, log: log, clock: clock, tables: tables, store: store, services: services, flows: flows,
 		kubernetes: kubernetes, l7Proxy: l7Proxy,
@@ -301,7 +300,7 @@ func wire(cfg *Config, log *slog.Logger, clock wallclock.Clock, tables *table.Ta
 	add(&parts, &resourcesPart{log: log})
 
 	// Finish the startup.
-	add(&parts, &startedPart{cfg: cfg, log: log, datapath: datapath, boot: boot})
+	add(&parts, &startedPart{cfg: cfg, log: log, boot: boot, datapath: datapath})
 
 	return parts
 }

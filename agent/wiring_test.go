@@ -14,14 +14,14 @@ import (
 )
 
 func wiredParts(t *testing.T) []part {
-	return wire(new(Config), slog.New(slog.DiscardHandler), wallclock.Clock{Offset: time.Minute}, tabletest.New(t))
+	return wire(Config{Socket: "agent.sock"}, slog.New(slog.DiscardHandler), wallclock.Clock{Offset: time.Minute}, tabletest.New(t))
 }
 
 // A dependency that wire omits would otherwise show only as a nil dereference in
 // the code path that uses it.
 func TestPartsHaveTheirDependencies(t *testing.T) {
 	shared := []reflect.Type{
-		reflect.TypeFor[*Config](), reflect.TypeFor[*slog.Logger](), reflect.TypeFor[wallclock.Clock](),
+		reflect.TypeFor[Config](), reflect.TypeFor[*slog.Logger](), reflect.TypeFor[wallclock.Clock](),
 		reflect.TypeFor[*table.Tables](), reflect.TypeFor[*table.Refusals](), reflect.TypeFor[*clustermesh.Roster](),
 	}
 	parts := wiredParts(t)
@@ -57,13 +57,11 @@ func TestStartOrder(t *testing.T) {
 	for _, order := range []struct{ first, then, why string }{
 		{"tables", "localAPI", "the database stops last"},
 		{"localAPI", "cilium", "a second agent must fail before it removes devices"},
-		{"cilium", "transit", "it changes the WireGuard ports"},
 		{"vxlanPort", "datapath", "the primary CNI plugin keeps its port"},
 		{"vxlanPort", "boot", "a node that cannot run the agent keeps its CNI chain"},
 		{"boot", "credentials", "etcd's volume may need a pod"},
-		{"credentials", "store", "it writes the certificate that the etcd client reads"},
+		{"credentials", "etcd", "it writes the certificate that the etcd client reads"},
 		{"renewal", "clusterID", "etcd may reject the current credential"},
-		{"clusterID", "underlay", "tunnel addresses and the datapath contain the ID"},
 		{"transit", "datapath", "transit links come up while the programs load"},
 		{"wireGuard", "datapath", "userspace WireGuard starts while the programs load"},
 		{"bigTCP", "gatewayPath", "the upkeep runs its checks in the order in which they were added"},

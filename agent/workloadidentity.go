@@ -15,6 +15,7 @@ import (
 	"causeway/agent/internal/statefile"
 	"causeway/agent/internal/workloads"
 	"causeway/clustermesh/table"
+	"causeway/identity"
 	"causeway/identity/nodeapi"
 	"causeway/identity/spiffe/svid"
 	"causeway/kvstore"
@@ -29,11 +30,12 @@ const svidDirSuffix = ".svids"
 // no Kubernetes, it also runs this agent's issuer.
 type workloadIdentityPart struct {
 	noClose
-	cfg         *Config
+	cfg         Config
 	log         *slog.Logger
 	tables      *table.Tables
 	credentials *credentialsPart
 	store       *storePart
+	node        *nodePart
 	services    *servicesPart
 	kubernetes  *kubernetesPart
 
@@ -60,7 +62,7 @@ func (p *workloadIdentityPart) Start(_ context.Context, r *runner) error {
 		return err
 	}
 	cfg.CSI, cfg.Socket, cfg.Processes = p.cfg.csiConfig(), p.cfg.WorkloadSocket.Path, processes
-	cfg.Listen = p.cfg.workloadAPIAddresses()
+	cfg.Listen = p.cfg.workloadAPIAddresses(p.node.info)
 	p.services.balancer.Reserve(cfg.Listen)
 	switch {
 	case p.kubernetes.source != nil:
@@ -68,7 +70,7 @@ func (p *workloadIdentityPart) Start(_ context.Context, r *runner) error {
 		cfg.NamesEndpoint = p.kubernetes.source.PodNamesWorkloadAPI
 	case p.cfg.nodeCredentials():
 		cfg.Authority = signByAddress{svid.Remote(p.credentials.nodeAPI), p.tables}
-		cfg.Rotate = (&svid.EtcdStore{Etcd: p.store.etcd}).RequestRotation
+		cfg.Rotate = (&svid.EtcdStore{Etcd: p.store.client}).RequestRotation
 	default:
 		if err := p.setupIssuer(&cfg, r); err != nil {
 			return err
@@ -86,12 +88,12 @@ func (p *workloadIdentityPart) setupIssuer(cfg *workloads.Config, r *runner) err
 	if err != nil {
 		return err
 	}
-	store := &svid.EtcdStore{Etcd: p.store.etcd, Cluster: cfg.Cluster}
+	store := &svid.EtcdStore{Etcd: p.store.client, Cluster: cfg.Cluster}
 	jwt, err := p.cfg.jwtConfig()
 	if err != nil {
 		return err
 	}
-	jwt.Store = &svid.EtcdJWTStore{Etcd: p.store.etcd, Cluster: cfg.Cluster}
+	jwt.Store = &svid.EtcdJWTStore{Etcd: p.store.client, Cluster: cfg.Cluster}
 	issuer, err := svid.NewIssuer(svid.Config{
 		JWT:         jwt,
 		TrustDomain: cmp.Or(p.cfg.WorkloadIdentity.TrustDomain, svid.TrustDomain(cfg.Cluster, cfg.Mesh)),
@@ -187,8 +189,8 @@ func (c *Config) checkWorkloadIdentity() error {
 // workloadAPIAddresses returns where the Workload API listens for TCP, if it does.
 // Clients do not authenticate it, so a Service, host port or Gateway at one of
 // these addresses could give them a forged trust bundle.
-func (c *Config) workloadAPIAddresses() (all []netip.AddrPort) {
-	for _, ip := range []netip.Addr{c.Node.Address, c.Node.OtherAddress} {
+func (c *Config) workloadAPIAddresses(node identity.Node) (all []netip.AddrPort) {
+	for _, ip := range []netip.Addr{node.Address, node.OtherAddress} {
 		if c.WorkloadIdentity.Enabled && !c.Cluster.Chained && ip.IsValid() {
 			all = append(all, netip.AddrPortFrom(ip, cmp.Or(c.WorkloadIdentity.Port, workloads.DefaultPort)))
 		}

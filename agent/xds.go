@@ -12,7 +12,7 @@ import (
 // xdsListenerPart opens the xDS port, so that a conflict stops the agent before it
 // changes the node.
 type xdsListenerPart struct {
-	cfg *Config
+	cfg Config
 
 	listener net.Listener // nil if xDS is disabled
 }
@@ -32,7 +32,7 @@ func (p *xdsListenerPart) Close() error {
 // xdsPart serves xDS to Envoy and proxyless gRPC clients.
 type xdsPart struct {
 	noClose
-	cfg         *Config
+	cfg         Config
 	clock       wallclock.Clock
 	tables      *table.Tables
 	xdsListener *xdsListenerPart

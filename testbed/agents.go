@@ -32,7 +32,7 @@ type agentRunner struct {
 func (ar *agentRunner) writeAgentConfig(s *State, c ClusterState, n NodeState, o *Options) error {
 	cfg := agent.Config{
 		Cluster: agent.ClusterConfig{
-			Name: c.Name, ID: c.ID,
+			Name: c.Name, ConfiguredID: c.ID,
 			PodCIDRs:     c.PodCIDRs(),
 			ServiceCIDRs: c.inFamilies(plan.ClusterServiceCIDRs(c.cidrsID())),
 			Chained:      c.Chained,
@@ -90,10 +90,10 @@ func (ar *agentRunner) writeAgentConfig(s *State, c ClusterState, n NodeState, o
 		o.configure(&cfg)
 	}
 	if id, ok := o.IDOf[c.Name]; ok {
-		cfg.Cluster.ID = id
+		cfg.Cluster.ConfiguredID = id
 	}
 	if o.AssignIDs {
-		cfg.Cluster.ID = 0
+		cfg.Cluster.ConfiguredID = 0
 	}
 	doc, err := yaml.Marshal(cfg)
 	if err != nil {

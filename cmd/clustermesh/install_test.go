@@ -127,7 +127,7 @@ func TestInstallOptionsReachAgentConfig(t *testing.T) {
 		for part := range strings.FieldsSeq(option) {
 			name, want, _ := strings.Cut(part, "=")
 			has := map[string]string{
-				"--cluster-name": cfg.Cluster.Name, "--cluster-id": fmt.Sprint(cfg.Cluster.ID), "--pod-cidr": fmt.Sprint(cfg.Cluster.PodCIDRs[0]),
+				"--cluster-name": cfg.Cluster.Name, "--cluster-id": fmt.Sprint(cfg.Cluster.ConfiguredID), "--pod-cidr": fmt.Sprint(cfg.Cluster.PodCIDRs[0]),
 				"--service-cidr": fmt.Sprint(cfg.Cluster.ServiceCIDRs[0]), "--encryption": string(cfg.Encryption.Mode),
 				"--mode": map[bool]string{false: options.ModeCNI, true: options.ModeChained}[cfg.Cluster.Chained],
 			}[name]

@@ -6,6 +6,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net"
 	"net/url"
 	"os"
@@ -13,6 +14,7 @@ import (
 	"strings"
 	"time"
 
+	"causeway/clustermesh"
 	"causeway/identity"
 	"causeway/identity/pki"
 	"causeway/k8s"
@@ -20,6 +22,44 @@ import (
 	"causeway/kvstore"
 	"causeway/kvstore/etcd"
 )
+
+// etcdPart is the client of the local etcd, which need not be reachable yet.
+type etcdPart struct {
+	cfg    Config
+	log    *slog.Logger
+	roster *clustermesh.Roster
+
+	client kvstore.Store
+	// resolver resolves the names of etcd's pods. It is nil if etcd does not
+	// run in Kubernetes.
+	resolver *net.Resolver
+	// slots holds the URLs of all pods that an installation's etcd may have.
+	slots []string
+}
+
+func (p *etcdPart) Start(ctx context.Context, r *runner) (err error) {
+	k := p.cfg.KVStore
+	name := p.cfg.Cluster.Name
+	if err := p.setupResolver(); err != nil {
+		return err
+	}
+
+	p.client, err = etcd.Dial(ctx, etcd.Config{
+		Endpoints: k.Endpoints, Spare: p.slots, CAFile: k.CAFile, CertFile: k.CertFile, KeyFile: k.KeyFile,
+		Log: p.log.With("store", name), Dial: p.dialer(),
+		Inspect: true, Nodes: p.roster.Nodes,
+	})
+	if err != nil {
+		return fmt.Errorf("etcd of cluster %s: %w", name, err)
+	}
+
+	if err := p.reportMembers(ctx, r); err != nil {
+		return errors.Join(err, p.Close())
+	}
+	return nil
+}
+
+func (p *etcdPart) Close() error { return p.client.Close() }
 
 // podName parses the DNS name of a headless Service's pod,
 // POD.SERVICE.NAMESPACE.svc.
@@ -33,7 +73,7 @@ func podName(host string) (service, namespace string, ok bool) {
 
 // setupResolver resolves the names of etcd's pods through the API server,
 // because cluster DNS may be unreachable until this agent runs.
-func (p *storePart) setupResolver() error {
+func (p *etcdPart) setupResolver() error {
 	if !p.cfg.Kubernetes.Enabled() {
 		return nil
 	}
@@ -55,7 +95,7 @@ func (p *storePart) setupResolver() error {
 }
 
 // dialer returns the dialer for the local etcd, or nil for the default.
-func (p *storePart) dialer() func(ctx context.Context, address string) (net.Conn, error) {
+func (p *etcdPart) dialer() func(ctx context.Context, address string) (net.Conn, error) {
 	if p.resolver == nil {
 		return nil
 	}
@@ -77,7 +117,7 @@ func endpointHost(endpoint string) string {
 // resolveEndpoints replaces the names of etcd's pods, which other clusters
 // cannot resolve, with their addresses. It omits pods without an address, and
 // fails if no endpoint remains.
-func (p *storePart) resolveEndpoints(ctx context.Context, endpoints []string) (out []string, err error) {
+func (p *etcdPart) resolveEndpoints(ctx context.Context, endpoints []string) (out []string, err error) {
 	var lookupErr error
 	if _, slots := etcdkeeper.Slots(endpoints); slots != nil && p.resolver != nil {
 		endpoints = slots // Members are added and moved without a new configuration.
@@ -109,7 +149,7 @@ func (p *storePart) resolveEndpoints(ctx context.Context, endpoints []string) (o
 const tryCertTimeout = 3 * time.Second
 
 // tryCert implements peers.Config.TryCert.
-func (p *storePart) tryCert(ctx context.Context, pair pki.Pair) error {
+func (p *etcdPart) tryCert(ctx context.Context, pair pki.Pair) error {
 	ctx, cancel := context.WithTimeout(ctx, tryCertTimeout)
 	defer cancel()
 	cert, err := pair.TLS()

@@ -24,7 +24,7 @@ const (
 // reportMembers adds the controller's report on etcd's members to the status. It is
 // in a ConfigMap, because it matters most when etcd is down. The agent reads it only
 // on demand, so that idle agents put no load on the API server.
-func (p *storePart) reportMembers(ctx context.Context, r *runner) error {
+func (p *etcdPart) reportMembers(ctx context.Context, r *runner) error {
 	namespace, _ := etcdkeeper.Slots(p.slots)
 	if namespace == "" {
 		return nil
