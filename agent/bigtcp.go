@@ -41,7 +41,7 @@ func (p *bigTCPPart) Start(_ context.Context, r *runner) error {
 	p.keeper = bigtcp.New(cfg)
 	p.upkeep.checks.Add(p.check)
 	r.problems.Register(p.keeper.Problems)
-	r.api.BigTCP = p.status
+	r.api.AddToStatus(func(s *api.Status) { s.BigTCP = p.status() })
 	return nil
 }
 

@@ -39,10 +39,10 @@ const (
 // until the agent has started. In both modes it then removes the startup taint.
 type bootPart struct {
 	noClose
-	cfg      Config
-	log      *slog.Logger
-	localAPI *localAPIPart
-	cilium   *ciliumPart
+	cfg    Config
+	log    *slog.Logger
+	socket *socketPart
+	cilium *ciliumPart
 
 	// cluster is nil without Kubernetes, and gate outside chained mode too.
 	cluster *boot.Boot
@@ -86,7 +86,7 @@ func (p *bootPart) Start(ctx context.Context, r *runner) (err error) {
 		return nil
 	}
 	// A second descriptor can be closed without closing the socket.
-	listener, err := duplicate(p.localAPI.listener)
+	listener, err := duplicate(p.socket.listener)
 	if err != nil {
 		return fmt.Errorf("local API: %w", err)
 	}

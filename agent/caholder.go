@@ -46,6 +46,19 @@ func (p *peeringPart) nodeConfig() (*peering.NodeConfig, error) {
 	return node, err
 }
 
+// caHolderRoutes returns the routes of the commands that need the CA key.
+func (p *peeringPart) caHolderRoutes() caholder.Routes {
+	started := time.Now()
+	return caholder.Routes{
+		Peering: p.service, Store: p.backups(), Access: p.service.Decisions, Elsewhere: p.caHolderHint(), Now: p.clock.Now,
+		SetPath: p.service.SetPath, SetRelay: p.service.SetRelay, EditScope: p.service.EditScope,
+		Problems: func() []string {
+			_, problems := p.store.own().State(p.refusals, started)
+			return problems.Messages()
+		},
+	}
+}
+
 // caHolderHint explains where to run the commands that need the CA key. It is
 // empty if this agent runs them.
 func (p *peeringPart) caHolderHint() string {

@@ -85,7 +85,7 @@ func (p *companionsPart) Start(_ context.Context, r *runner) error {
 		p.log.Info("the kernel does not enforce the limits of companions that lack a cgroup v2 controller",
 			"withoutMemory", noMemory, "withoutCPU", noCPU)
 	}
-	r.api.Companions = p.status
+	r.api.AddToStatus(func(s *api.Status) { s.Companions = p.status() })
 	r.problems.Register(p.problems)
 	return nil
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/cilium/statedb"
 
+	"causeway/agent/internal/sections"
 	"causeway/clustermesh/table"
 	"causeway/datapath"
 	"causeway/identity"
@@ -28,7 +29,10 @@ type connectMovesPart struct {
 }
 
 func (p *connectMovesPart) Start(_ context.Context, r *runner) error {
-	r.api.ConnectMoves = p.countByService
+	r.api.AddReadings(func(readings *sections.Readings) (err error) {
+		readings.Moves, err = p.countByService()
+		return err
+	})
 
 	follow := table.NewFollow(p.tables,
 		table.Each(p.tables.Peers, func(statedb.ReadTxn, table.Peer, bool) error { return nil }),

@@ -22,7 +22,6 @@ type conntrackPart struct {
 
 func (p *conntrackPart) Start(_ context.Context, r *runner) error {
 	p.guard = p.firewall.rules.ConntrackGuard(func(ip netip.Addr) bool { return podAt(p.tables, ip) != "" })
-	r.api.ConntrackDrops = p.drops
 	r.ReportResources(p.usage)
 	r.problems.Register(p.problems)
 	r.Go(infallible(p.guard.Run))

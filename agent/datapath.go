@@ -7,6 +7,7 @@ import (
 	"os"
 	"strings"
 
+	"causeway/agent/internal/kernelapi"
 	"causeway/agent/internal/problems"
 	"causeway/clustermesh/table"
 	"causeway/datapath"
@@ -74,10 +75,7 @@ func (p *datapathPart) Start(_ context.Context, r *runner) (err error) {
 	p.blackholes = p.bpf
 	p.reached = p.newReached()
 
-	r.api.Device = p.device.Name
-	r.api.Datapath = p.bpf
-	r.api.LacksMaglev = p.bpf.Frontends().LacksMaglev
-	r.api.MapUsage = func() []api.MapUsage { return p.mapUsage(r.reconcilers.Overflow()) }
+	r.api.AddToStatus(func(s *api.Status) { s.Maps = p.mapUsage(r.reconcilers.Overflow()) })
 	r.problems.Register(p.bpf.Problems, p.bpf.Frontends().MaglevShortage, p.bpf.UnservedL3Interfaces)
 	r.problems.RegisterSection(problems.Drops, p.countDrops)
 	r.Go(p.bpf.KeepFilters)
@@ -133,5 +131,24 @@ func (p *datapathPart) countDrops(s *api.Status) problem.List {
 	if err != nil {
 		return problem.List{problem.New(problem.Datapath, "cannot read the drop counters: %v", err)}
 	}
+	return nil
+}
+
+// kernelAPIPart serves the contents of the BPF maps, and the reasons for drops.
+type kernelAPIPart struct {
+	noClose
+	tables    *table.Tables
+	store     *storePart
+	datapath  *datapathPart
+	conntrack *conntrackPart
+	policies  *policiesPart
+}
+
+func (p *kernelAPIPart) Start(_ context.Context, r *runner) error {
+	kernelAPI := &kernelapi.API{
+		Tables: p.tables, Channels: p.store.channels, Datapath: p.datapath.bpf, Device: p.datapath.device.Name,
+		ConntrackDrops: p.conntrack.drops, PolicyDrops: p.policies.enforcer.Drops,
+	}
+	kernelAPI.Register(&r.api)
 	return nil
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"net/http"
 	"time"
 
 	"causeway/clustermesh"
@@ -33,7 +34,9 @@ type departedPart struct {
 }
 
 func (p *departedPart) Start(_ context.Context, r *runner) error {
-	r.api.Forget = p.forgetNode
+	r.api.AddRoute("DELETE "+api.PathNodes+"/{name}", func(w http.ResponseWriter, req *http.Request) {
+		api.Answer(w, struct{}{}, p.forgetNode(req.Context(), req.PathValue("name")))
+	})
 	return nil
 }
 

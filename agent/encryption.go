@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"causeway/agent/internal/problems"
+	"causeway/agent/internal/tunnelapi"
 	"causeway/agent/internal/tunnels"
 	"causeway/clustermesh/peering/records"
 	"causeway/clustermesh/table"
@@ -95,7 +96,9 @@ func (p *encryptionPart) Start(ctx context.Context, r *runner) error {
 		p.enc.Open(ctx)
 	}
 	p.tunnels = tunnels.New(p.tables, p.enc)
-	r.api.Encryption = p.enc
+
+	tunnelAPI := &tunnelapi.API{Tables: p.tables, Encryption: p.enc, Drops: p.datapath.bpf.Drops}
+	tunnelAPI.Register(&r.api)
 	r.problems.RegisterSection(problems.Encryption, p.enc.Section)
 	r.problems.Register(p.enc.StallWarnings)
 	r.problems.Register(func() problem.List { return tunnels.FIPSWarnings(tunnels.FIPSSetting, p.enc.Keys()) })

@@ -43,7 +43,6 @@ type exportPart struct {
 }
 
 func (p *exportPart) Start(_ context.Context, r *runner) error {
-	r.api.Exporter = func() *api.Exporter { return exporterStatus(p.exporter) }
 	if p.kubernetes.source == nil {
 		return nil
 	}
@@ -69,8 +68,7 @@ func (p *exportPart) Start(_ context.Context, r *runner) error {
 	})
 	p.gossip.exportSettled = p.exporter.Settled
 
-	r.api.Unexportable = p.exporter.Unexportable
-	r.api.ImportProblems = p.exporter.LeaderProblems
+	r.api.AddToStatus(func(s *api.Status) { s.Exporter = exporterStatus(p.exporter) })
 	r.problems.Register(p.exporter.Problems, p.exporter.LeaderProblems)
 	r.Go(p.exporter.Run)
 	return nil
@@ -127,11 +125,7 @@ func (p *exportPart) lead(ctx context.Context) {
 	}
 }
 
-// exporterStatus is nil without Kubernetes.
 func exporterStatus(e *clustermesh.Exporter) *api.Exporter {
-	if e == nil {
-		return nil
-	}
 	s := e.State()
 	return &api.Exporter{Leader: s.Leader, Self: s.Self, Since: s.Since, Keys: s.Keys, LastError: s.LastError}
 }

@@ -29,9 +29,6 @@ func (p *externalBackendsPart) Start(_ context.Context, r *runner) error {
 		Probe:    host.ProbeAsForwarder, Connections: host.ForwardedConnections,
 	})
 	r.problems.RegisterAt(problems.Forwarders, keeper.Problems)
-	if p.kubernetes.source == nil {
-		r.api.Unexportable = p.node.external.Explain
-	}
 	r.Go(keeper.Run, infallible(p.publishSecondaryIPs))
 	return nil
 }

@@ -11,6 +11,7 @@ import (
 	"causeway/agent/internal/nodenet"
 	"causeway/agent/internal/pods"
 	"causeway/agent/internal/problems"
+	"causeway/agent/internal/sections"
 	"causeway/agent/internal/services"
 	"causeway/tunnel/host"
 )
@@ -52,12 +53,17 @@ func (p *firewallPart) Start(_ context.Context, r *runner) (err error) {
 		p.log.Error("failed to update the firewall; pods may not reach addresses outside the mesh", "error", err)
 	}
 
-	r.api.DescribeNetwork = nodenet.Describer{CNIConfDir: p.cfg.CNIConfDir}.Describe
+	r.api.AddToBundle(p.describeNetwork)
 	r.problems.RegisterAt(problems.Network, p.rules.Problems)
 	return nil
 }
 
 func (p *firewallPart) Close() error { return p.rules.Close() }
+
+func (p *firewallPart) describeNetwork(ctx context.Context, b *sections.Bundle) {
+	add := func(name string, data []byte, err error) { b.Add("network/"+name, data, err) }
+	nodenet.Describer{CNIConfDir: p.cfg.CNIConfDir}.Describe(ctx, add)
+}
 
 // shadowCIDRs leaves out one that has the cluster's own Services, which kube-proxy must translate.
 func shadowCIDRs(serviceCIDRs []netip.Prefix) []netip.Prefix {

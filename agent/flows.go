@@ -1,8 +1,10 @@
 package agent
 
 import (
+	"bytes"
 	"cmp"
 	"context"
+	"encoding/json"
 	"fmt"
 	"net/http"
 	"net/netip"
@@ -10,11 +12,14 @@ import (
 
 	"causeway/agent/internal/fanout"
 	"causeway/agent/internal/history"
+	"causeway/agent/internal/sections"
 	"causeway/clustermesh/peering/records"
 	"causeway/clustermesh/table"
 	"causeway/identity"
 	"causeway/internal/scope"
 	"causeway/internal/version"
+	"causeway/lb/outcome"
+	"causeway/observe/api"
 	"causeway/observe/flow"
 )
 
@@ -41,9 +46,9 @@ type flowsPart struct {
 	noClose
 	cfg      Config
 	tables   *table.Tables
-	localAPI *localAPIPart
 	store    *storePart
 	node     *nodePart
+	localAPI *localAPIPart
 
 	// transport reaches other agents, through the service that also delivers their queries.
 	transport callback[flowTransport]
@@ -77,7 +82,9 @@ func (p *flowsPart) Start(_ context.Context, r *runner) error {
 	} else {
 		p.observer, p.mesh = flow.Off(name), p.newFanout(nil)
 	}
-	r.api.Observer = p.observer
+
+	r.api.AddToBundle(p.addFailures)
+	r.api.AddRoutes(func(mux *http.ServeMux) { api.HandleObserver(mux, p.observer) })
 	r.api.AddRoutes(p.mesh.Handle)
 	return nil
 }
@@ -86,7 +93,7 @@ func (p *flowsPart) Start(_ context.Context, r *runner) error {
 func (p *flowsPart) newFanout(store *flow.Store) *fanout.Mesh {
 	var readOnly func() http.Handler
 	if !p.cfg.Kubernetes.Enabled() {
-		readOnly = func() http.Handler { return p.localAPI.server().ReaderAPI() }
+		readOnly = p.localAPI.server.ReaderAPI
 	}
 	return fanout.New(fanout.Config{
 		API:  readOnly,
@@ -145,4 +152,19 @@ func (p *flowsPart) nodes(cluster string) (nodes []fanout.Node) {
 		nodes = append(nodes, node)
 	}
 	return nodes
+}
+
+// maxBundleFailures bounds the flow records in a bundle.
+const maxBundleFailures = 2000
+
+// addFailures adds the node's latest failed flows, as "observe --raw -o json"
+// prints them. Records have no headers or query strings.
+func (p *flowsPart) addFailures(ctx context.Context, b *sections.Bundle) {
+	q := flow.Query{Scope: flow.Node, Last: maxBundleFailures, Include: []flow.Filter{
+		{Failures: []outcome.Failure{outcome.AnyFailure}}, {Verdicts: []flow.Verdict{flow.Dropped}},
+	}}
+	var lines bytes.Buffer
+	encoder := json.NewEncoder(&lines)
+	err := p.observer.Observe(ctx, q, func(item flow.Item) error { return encoder.Encode(item) })
+	b.AddRedacted("failures.jsonl", lines.Bytes(), err)
 }

@@ -9,6 +9,7 @@ import (
 
 	gatewayobjects "causeway/agent/internal/gateway/objects"
 	gatewayview "causeway/agent/internal/gateway/view"
+	"causeway/agent/internal/sections"
 	"causeway/agent/internal/wallclock"
 	"causeway/clustermesh/table"
 	"causeway/identity"
@@ -74,6 +75,9 @@ func (p *gatewayObjectsPart) knowsServices() bool {
 	return p.store.channels.IsApplied(own.ID) && own.Follower.State().Standing().IsListed()
 }
 
+// bundleEtcdTimeout keeps an unavailable etcd from delaying a support bundle.
+const bundleEtcdTimeout = 2 * time.Second
+
 // gatewayAPIPart serves the commands of "clustermesh gateway".
 type gatewayAPIPart struct {
 	noClose
@@ -97,6 +101,10 @@ func (p *gatewayAPIPart) Start(_ context.Context, r *runner) error {
 
 	r.api.AddRoutes(objects.Handle)
 	r.api.AddRoutes(view.Handle)
-	r.api.ListGateways = view.List
+	r.api.AddToBundle(func(ctx context.Context, b *sections.Bundle) {
+		ctx, cancel := context.WithTimeout(ctx, bundleEtcdTimeout)
+		defer cancel()
+		b.AddJSON("gateways", view.List(ctx), nil)
+	})
 	return nil
 }

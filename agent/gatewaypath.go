@@ -14,6 +14,7 @@ import (
 	"causeway/internal/l4"
 	"causeway/k8s/watch"
 	"causeway/lb/routing/served"
+	"causeway/observe/api"
 	"causeway/tunnel/host"
 )
 
@@ -97,7 +98,7 @@ func (p *gatewayPathPart) Start(_ context.Context, r *runner) error {
 	p.upkeep.checks.Add(routes.Keep)
 	p.upkeep.checks.Add(p.rules.Keep)
 	p.upkeep.checks.Add(solicited.Keep)
-	r.api.Announcements = p.path.Announcements
+	r.api.AddToStatus(func(s *api.Status) { s.Announcements = p.path.Announcements() })
 	r.reconcilers.OnPrune(p.path.Again)
 	r.problems.Register(p.path.Problems)
 	r.Go(p.path.Run)

@@ -37,9 +37,9 @@ type globalDNSPart struct {
 func (c *Config) dnsDir() string { return filepath.Join(c.StateDir, "dns") }
 
 func (p *globalDNSPart) Start(_ context.Context, r *runner) error {
-	r.api.AddRoute("GET "+api.PathGlobalDNS, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+	r.api.AddRoute("GET "+api.PathGlobalDNS, func(w http.ResponseWriter, _ *http.Request) {
 		api.Answer(w, p.describe(), nil)
-	}))
+	})
 
 	dir, err := filepath.Abs(p.cfg.dnsDir())
 	if err != nil {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/cilium/statedb"
 
+	"causeway/agent/internal/gossipapi"
 	"causeway/agent/internal/keyring"
 	"causeway/agent/internal/liveness"
 	"causeway/agent/internal/statefile"
@@ -87,8 +88,6 @@ func (p *gossipPart) Start(_ context.Context, r *runner) (err error) {
 	if secret, err := os.ReadFile(p.sealSecretFile()); err == nil { // otherwise etcd delivers it
 		p.member.SetSealSecret(secret)
 	}
-	r.api.Gossip = p.member
-	r.api.Drain = p.drain
 	r.Go(p.member.Run, p.follow)
 	return nil
 }
@@ -271,5 +270,23 @@ func (p *keyringPart) Start(_ context.Context, r *runner) error {
 	p.syncer = &keyring.Syncer{Store: p.store.client, Member: p.gossip.member, Changed: p.gossip.ringChanged, Log: p.log}
 	r.problems.Register(p.syncer.Problems)
 	r.Go(p.syncer.Run)
+	return nil
+}
+
+// gossipAPIPart serves the members, the drain of this node and the gossip keys.
+type gossipAPIPart struct {
+	noClose
+	tables  *table.Tables
+	gossip  *gossipPart
+	outages *outagesPart
+	peering *peeringPart
+}
+
+func (p *gossipAPIPart) Start(_ context.Context, r *runner) error {
+	gossipAPI := &gossipapi.API{
+		Tables: p.tables, Self: p.gossip.self, Overview: p.gossip.member.Overview, Drain: p.gossip.drain,
+		Unreachable: p.outages.monitor.List, ChangeKeys: p.peering.service.Keys.Change,
+	}
+	gossipAPI.Register(&r.api)
 	return nil
 }

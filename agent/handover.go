@@ -57,8 +57,8 @@ func (p *handoverPart) Start(_ context.Context, r *runner) error {
 	_, err := os.Stat(p.meshFile())
 	p.sawMesh.Store(err == nil)
 	p.changed = make(chan struct{})
-	r.api.HandoverStage = p.Stage
-	r.api.AddRoute("GET "+api.PathHandover, p)
+	r.api.AddToStatus(func(s *api.Status) { s.Migration = p.stage() })
+	r.api.AddRoute("GET "+api.PathHandover, p.serveReport)
 	r.problems.Register(p.problems)
 	r.Go(func(ctx context.Context) error { return watch.FollowHandover(ctx, p.kubernetes.source, p.set) })
 	return p.apply(state)
@@ -102,12 +102,12 @@ func (p *handoverPart) unfinished() (bool, <-chan struct{}) {
 	return p.cfg.Cluster.Standby && !p.state.Finished, p.changed
 }
 
-func (p *handoverPart) Stage() string {
+func (p *handoverPart) stage() string {
 	state, _ := p.current()
 	return state.Stage()
 }
 
-func (p *handoverPart) ServeHTTP(w http.ResponseWriter, _ *http.Request) {
+func (p *handoverPart) serveReport(w http.ResponseWriter, _ *http.Request) {
 	if !p.kubernetes.synced() {
 		api.Answer(w, nil, api.Unavailable("the agent has not listed the Services yet"))
 		return

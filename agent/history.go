@@ -9,6 +9,7 @@ import (
 
 	"causeway/agent/internal/history"
 	"causeway/agent/internal/proxy"
+	"causeway/agent/internal/sections"
 	"causeway/agent/internal/wallclock"
 	"causeway/clustermesh/table"
 	"causeway/identity"
@@ -36,7 +37,7 @@ type historyPart struct {
 }
 
 func (p *historyPart) Start(_ context.Context, r *runner) error {
-	proxies := p.l7Proxy.view()
+	proxies := p.l7Proxy.view
 	cfg := history.Config{
 		Tables: p.tables, Self: identity.NodeName{Cluster: p.cfg.Cluster.Name, Node: p.cfg.Node.Name},
 		File: filepath.Join(p.cfg.StateDir, "history.json"), View: p.services.balancer.View,
@@ -49,7 +50,12 @@ func (p *historyPart) Start(_ context.Context, r *runner) error {
 	p.recorder = history.New(cfg)
 	p.flows.testimony.set(p.recorder.Testimony)
 
-	r.api.History, r.api.QueryHistory = p.recorder, p.flows.mesh.History
+	r.api.AddToStatus(p.addTroubledServices)
+	r.api.AddReadings(func(readings *sections.Readings) error {
+		readings.Troubled = p.recorder.Services()
+		readings.Failovers = p.recorder.Failovers()
+		return nil
+	})
 	r.Go(func(ctx context.Context) error {
 		for started := time.Now(); !p.store.synced(true, started); {
 			if !wait.Sleep(ctx, 200*time.Millisecond) {
@@ -59,6 +65,16 @@ func (p *historyPart) Start(_ context.Context, r *runner) error {
 		return p.recorder.Run(ctx)
 	})
 	return nil
+}
+
+// maxTroubledServices bounds the Services in a status.
+const maxTroubledServices = 100
+
+// addTroubledServices adds the Services that are down or have failed over.
+func (p *historyPart) addTroubledServices(s *api.Status) {
+	all := p.recorder.Services()
+	s.Services = all[:min(len(all), maxTroubledServices)]
+	s.MoreServices = len(all) - len(s.Services)
 }
 
 // proxiedPorts returns a function that asks the pods' proxy and the gateway's for their shares.

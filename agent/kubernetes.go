@@ -31,7 +31,7 @@ type kubernetesPart struct {
 }
 
 func (p *kubernetesPart) Start(_ context.Context, r *runner) (err error) {
-	r.api.Kubernetes = func() *api.Kubernetes { return kubernetesStatus(p.source) }
+	r.api.AddToStatus(func(s *api.Status) { s.Kubernetes = kubernetesStatus(p.source) })
 	k := p.cfg.Kubernetes
 	if !k.Enabled() {
 		return nil

@@ -43,6 +43,8 @@ type l7ProxyPart struct {
 	gatewayProxy  *gatewayProxyPart
 
 	proxies *proxy.Proxies
+	// view reports on both proxies.
+	view *proxy.View
 	// listener is the proxy's own socket. It is nil if that could not be opened.
 	listener net.Listener
 }
@@ -60,11 +62,10 @@ func (p *l7ProxyPart) Start(_ context.Context, r *runner) error {
 
 	r.ReportResources(proxyResources(p.proxies, p.tables))
 	r.bundleLog("proxy-log.txt", p.proxies.LogFile())
-	view := p.view()
-	r.api.L7 = view
-	r.api.AddRoutes(view.Handle)
-	r.problems.RegisterSection(problems.Proxies, view.Section)
-	r.api.ProxyMetrics = p.metrics
+	p.view = p.newView()
+	r.api.AddRoutes(p.view.Handle)
+	r.problems.RegisterSection(problems.Proxies, p.view.Section)
+	r.api.AddMetrics(p.metrics)
 	bpf := p.datapath.bpf
 	drain := p.services.balancer.DrainProxiedPorts(bpf.Frontends().L7Addresses(), bpf.Proxy().InUse)
 	r.Go(p.proxies.Run, infallible(drain))
@@ -164,7 +165,7 @@ func (p *l7ProxyPart) wanted() (bool, <-chan struct{}) {
 	return false, changed
 }
 
-func (p *l7ProxyPart) view() *proxy.View {
+func (p *l7ProxyPart) newView() *proxy.View {
 	return &proxy.View{
 		Proxies: p.proxies, Fallbacks: p.datapath.bpf.Proxy().Fallbacks, Feed: p.feed(time.Now()),
 		Gateway: p.gatewayProxy.proxies,

@@ -4,52 +4,65 @@ import (
 	"context"
 	"log/slog"
 	"net"
-	"sync"
+	"net/netip"
 
 	"github.com/prometheus/client_golang/prometheus"
 	dto "github.com/prometheus/client_model/go"
 
 	"causeway/agent/internal/logtail"
 	"causeway/agent/internal/server"
-	"causeway/agent/internal/wallclock"
 	"causeway/clustermesh/table"
 	"causeway/internal/version"
 )
 
-// localAPIPart serves the local API on the agent's socket. Other parts provide the
-// handlers, through runner.api.
-type localAPIPart struct {
-	cfg      Config
-	log      *slog.Logger
-	clock    wallclock.Clock
-	tables   *table.Tables
-	refusals *table.Refusals
+// socketPart opens the socket of the local API. Requests wait in its queue until all
+// parts have started, unless the boot gate takes them.
+type socketPart struct {
+	cfg Config
 
 	listener net.Listener
-	// server must not be called before all parts have started.
-	server func() *server.Server
 }
 
-func (p *localAPIPart) Start(_ context.Context, r *runner) (err error) {
-	if p.listener, err = server.Listen(p.cfg.Socket); err != nil {
-		return err
-	}
-	r.api.Version = version.Current()
-	r.api.Now = p.clock.Now
-	r.api.Tables = p.tables
-	r.api.Refusals = p.refusals
-	r.api.Problems = &r.problems
-	r.problems.RegisterRules(p.tables, p.refusals)
-	r.api.RecentLog = func() []byte { return logtail.Of(p.log) }
-	r.api.FlowMetrics = func() []*dto.MetricFamily { return p.gather(r.metrics) }
-	p.server = sync.OnceValue(func() *server.Server { return server.New(r.api) })
-	r.Go(func(ctx context.Context) error { return p.server().Serve(ctx, p.listener) })
-	return nil
+func (p *socketPart) Start(context.Context, *runner) (err error) {
+	p.listener, err = server.Listen(p.cfg.Socket)
+	return err
 }
 
-func (p *localAPIPart) Close() error {
+func (p *socketPart) Close() error {
 	_ = p.listener.Close() // Serve has closed it, unless a part failed to start
 	return nil
+}
+
+// localAPIPart serves the local API and the metrics. Other parts add their routes and
+// sections through runner.api.
+type localAPIPart struct {
+	noClose
+	cfg     Config
+	log     *slog.Logger
+	tables  *table.Tables
+	socket  *socketPart
+	metrics *metricsPart
+	node    *nodePart
+
+	server *server.Server
+}
+
+func (p *localAPIPart) Start(_ context.Context, r *runner) error {
+	p.server = server.New(server.Config{
+		Node: p.node.info, Version: version.Current(), Tables: p.tables, Problems: &r.problems, Sections: &r.api,
+		RecentLog: func() []byte { return logtail.Of(p.log) },
+	})
+
+	r.api.AddMetrics(func() []*dto.MetricFamily { return p.gather(r.metrics) })
+	r.Go(func(ctx context.Context) error { return p.server.Serve(ctx, p.socket.listener) })
+	r.Go(func(ctx context.Context) error { return p.server.ServeMetrics(ctx, p.metrics.port, p.isPeers) })
+	return nil
+}
+
+// isPeers keeps the names of workloads from other clusters, whatever their scopes. On a Linux host,
+// the administrator has chosen the address, often for a Prometheus in a peer.
+func (p *localAPIPart) isPeers(client netip.Addr) bool {
+	return p.cfg.Kubernetes.Enabled() && p.tables.IsPeersSource(p.tables.DB.ReadTxn(), p.cfg.Cluster.Name, client)
 }
 
 // gather omits an invalid series, which would fail the whole scrape.

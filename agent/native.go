@@ -68,7 +68,9 @@ func (p *nativePart) Start(_ context.Context, r *runner) (err error) {
 		*datapath.Native
 		*datapath.NativeSocket
 	}{kernel, p.socket}, time.Now())
-	r.api.Routing = p.router.Status
+
+	r.api.AddToStatus(func(s *api.Status) { s.Routing, _ = p.router.Status() })
+	r.api.AddToNodes(p.addRouting)
 	r.problems.Register(p.router.Problems)
 	r.Go(infallible(p.run), func(ctx context.Context) error { return p.socket.Receive(ctx, p.router.Handle) })
 	return nil
@@ -79,6 +81,17 @@ func (p *nativePart) Close() error {
 		p.socket.Close()
 	}
 	return nil
+}
+
+// addRouting sets the paths to this cluster's nodes.
+func (p *nativePart) addRouting(nodes []api.Node) <-chan struct{} {
+	routing, changed := p.router.Status()
+	for i := range nodes {
+		if n := &nodes[i]; n.Cluster == p.cfg.Cluster.Name {
+			n.Routing = routing.To(n.Name)
+		}
+	}
+	return changed
 }
 
 func (p *nativePart) run(ctx context.Context) {

@@ -101,7 +101,6 @@ func (p *nodePart) register(r *runner, describe func(instance string, incarnatio
 	if err != nil {
 		return err
 	}
-	r.api.Node = p.info
 	r.Go(p.own.Run)
 	return nil
 }

@@ -44,9 +44,6 @@ func (p *outagesPart) Start(_ context.Context, r *runner) error {
 	})
 	p.probes.blocked.set(p.monitor.Blocked)
 
-	r.api.Unreachable = p.monitor.List
-	r.api.DiagnoseTimeout = p.monitor.ExplainTimeout
-	r.api.MeasureMTU = p.measureMTU
 	if self := p.node.info; self.Chained && !self.EncryptsPods {
 		r.problems.RegisterAt(problems.Neighbors, func() problem.List {
 			return outages.SilentNeighbors(self.NodeName(), p.gossip.member.Overview().Nodes)
@@ -65,8 +62,14 @@ func (p *outagesPart) outdated(cluster string) bool {
 	return !c.Store.Status().Connected || !state.Synced || state.Lost || state.HeldNodes > 0
 }
 
-// measureMTU returns zeros if the tunnel does not carry the node's pod traffic.
-func (p *outagesPart) measureMTU(ctx context.Context, name identity.NodeName) (mtu, path int) {
+// ExplainTimeout implements serviceapi.Paths.
+func (p *outagesPart) ExplainTimeout(ctx context.Context, name identity.NodeName) (code, cause string) {
+	return p.monitor.ExplainTimeout(ctx, name)
+}
+
+// MeasureMTU implements serviceapi.Paths. It returns zeros if the tunnel does not
+// carry the node's pod traffic.
+func (p *outagesPart) MeasureMTU(ctx context.Context, name identity.NodeName) (mtu, path int) {
 	row, _, known := p.tables.Nodes.Get(p.tables.DB.ReadTxn(), p.tables.Nodes.ByKey(name.String()))
 	if !known || name == p.gossip.self || !p.canProbe(row.Object) {
 		return 0, 0

@@ -9,7 +9,7 @@ import (
 
 	"causeway/agent/internal/problems"
 	"causeway/agent/internal/resources"
-	"causeway/agent/internal/server"
+	"causeway/agent/internal/sections"
 	"causeway/clustermesh/reconcile"
 	"causeway/internal/companion"
 )
@@ -44,9 +44,9 @@ type runner struct {
 	problems problems.Table
 	// reconcilers has the prune callbacks.
 	reconcilers reconcile.Group
-	// api has the handlers and status sources of the local API. Each part sets
-	// its own in Start.
-	api server.Sources
+	// api has the routes of the local API, and the sections of the responses that
+	// span features.
+	api sections.Registry
 	// metrics has the collectors of parts. It is served on /metrics.
 	metrics *prometheus.Registry
 	// resources has the sources that ReportResources has registered.
@@ -127,9 +127,8 @@ func awaitClosed(ctx context.Context, c <-chan struct{}) bool {
 
 // bundleLog adds a companion's log file to support bundles, under the given name.
 func (r *runner) bundleLog(name, path string) {
-	if r.api.ProxyLogs == nil {
-		r.api.ProxyLogs = map[string]string{}
-	}
-	r.api.ProxyLogs[name] = path
-	r.api.ProxyLogs["previous-"+name] = companion.Log{Path: path}.Previous()
+	r.api.AddToBundle(func(_ context.Context, b *sections.Bundle) {
+		b.AddLog(name, path)
+		b.AddLog("previous-"+name, companion.Log{Path: path}.Previous())
+	})
 }

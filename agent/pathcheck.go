@@ -53,7 +53,7 @@ func (p *pathCheckPart) Start(_ context.Context, r *runner) error {
 	})
 	p.probes.doubt.set(p.checker.Doubt)
 	p.gossip.liveness.Notify(p.checker.Accuse)
-	r.api.PathCheck = func() api.PathCheck { return api.PathCheck(p.checker.Stats()) }
+	r.api.AddToStatus(func(s *api.Status) { s.PathCheck = api.PathCheck(p.checker.Stats()) })
 	r.problems.Register(p.checker.Problems)
 	r.Go(p.checker.Run)
 	return nil

@@ -21,6 +21,7 @@ import (
 	"causeway/identity"
 	"causeway/identity/pki"
 	"causeway/kvstore/etcd"
+	"causeway/observe/api"
 )
 
 // maxTokenEndpoints is the number of nodes listed in a token, so that it stays
@@ -80,7 +81,6 @@ func (p *peeringPart) Start(_ context.Context, r *runner) (err error) {
 	p.flows.transport.set(p.service)
 	p.policies.ask.set(p.service.AskPolicy)
 
-	r.api.ChangeKeys = p.service.Keys.Change
 	r.problems.Register(p.service.Keys.Problems)
 	r.Go(func(ctx context.Context) error { return p.keyring.syncer.RepairPeers(ctx, p.service.Keys.Repair) })
 	r.ReportResources(p.aliasUsage)
@@ -93,12 +93,9 @@ func (p *peeringPart) serve(cfg peering.Config, r *runner) {
 	if p.clusterID.assigned {
 		p.service.Renumber = p.clusterID.renumber
 	}
-	r.api.Peering, r.api.Store, r.api.CAHolder = p.service, p.backups(), p.caHolderHint()
-	r.api.SetPath = p.service.SetPath
-	r.api.SetRelay = p.service.SetRelay
-	r.api.Access = p.service.Decisions
-	r.api.FormerPeers = p.service.Decisions.FormerPeers
-	r.api.EditScope = p.service.EditScope
+
+	r.api.AddRoutes(p.caHolderRoutes().Handle)
+	r.api.AddToStatus(func(s *api.Status) { s.FormerPeers = p.service.Decisions.FormerPeers() })
 	r.problems.Register(p.service.Problems, p.service.Decisions.Problems, p.service.MergeProblems)
 	r.Go(func(ctx context.Context) error { return p.service.Run(ctx, p.listener) })
 }

@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"net/netip"
 
+	"causeway/agent/internal/peerapi"
 	"causeway/agent/internal/peers"
 	"causeway/agent/internal/problems"
 	"causeway/agent/internal/wallclock"
@@ -86,8 +87,6 @@ func (p *peersPart) watch(ctx context.Context, cfg peers.Config, r *runner) erro
 	if err := p.watches.Restore(); err != nil {
 		return err
 	}
-	r.api.Peers = p.watches
-	r.api.Certs = p.watches.Certs
 	r.problems.RegisterSection(problems.Stores, func(s *api.Status) problem.List {
 		return cfg.Channels.Section(s, cfg.Refusals)
 	})
@@ -102,4 +101,29 @@ func (p *peersPart) changed() {
 	p.transit.client.Kick()
 	p.followers.rangesChanged()
 	p.prune.pruneAll()
+}
+
+// peerAPIPart serves the peers' states, their certificates and their troubleshooting.
+type peerAPIPart struct {
+	noClose
+	clock   wallclock.Clock
+	tables  *table.Tables
+	store   *storePart
+	transit *transitPart
+	node    *nodePart
+	gossip  *gossipPart
+	outages *outagesPart
+	peers   *peersPart
+	history *historyPart
+}
+
+func (p *peerAPIPart) Start(_ context.Context, r *runner) error {
+	peerAPI := &peerapi.API{
+		Tables: p.tables, Self: p.node.info.NodeName(), Channels: p.store.channels, Now: p.clock.Now,
+		Peers: p.peers.watches, Certs: p.peers.watches.Certs, Transit: p.transit.client.Status,
+		StatesSeen: r.problems.PeerStatesSeen, Returned: p.history.recorder.PeerReturned,
+		Unreachable: func() []api.Unreachable { return p.outages.monitor.List(p.gossip.member.Overview().Unreachable) },
+	}
+	peerAPI.Register(&r.api)
+	return nil
 }

@@ -13,6 +13,7 @@ import (
 
 	"causeway/agent/internal/policies"
 	"causeway/agent/internal/proxy"
+	"causeway/agent/internal/sections"
 	"causeway/agent/internal/wallclock"
 	"causeway/clustermesh/peering"
 	"causeway/clustermesh/peering/records"
@@ -99,13 +100,19 @@ func (p *policiesPart) enforce(cfg policies.Config, r *runner) (err error) {
 		return err
 	}
 	r.api.AddRoutes(p.enforcer.Handle)
-	r.api.PolicyDrops = p.enforcer.Drops
-	r.api.PolicyRules = p.enforcer.AllRules
-	r.api.PolicyMode = p.enforcer.Mode
+	r.api.AddToStatus(func(s *api.Status) { s.PolicyMode = p.enforcer.Mode() })
+	r.api.AddToBundle(p.fillBundle)
 	r.problems.Register(p.enforcer.Problems)
 	r.reconcilers.OnPrune(p.enforcer.Settle)
 	r.Go(p.enforcer.Run)
 	return nil
+}
+
+func (p *policiesPart) fillBundle(_ context.Context, b *sections.Bundle) {
+	b.AddJSON("policies/rules", p.enforcer.AllRules(), nil)
+
+	drops, err := p.enforcer.Drops()
+	b.AddJSON("policies/drops", drops, err)
 }
 
 // announcer returns the node that announces a load balancer IP, or "".

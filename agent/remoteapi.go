@@ -39,7 +39,7 @@ func (p *remoteAPIPart) serve(ctx context.Context) error {
 		return err
 	}
 	tasks, ctx := errgroup.WithContext(ctx)
-	local := p.localAPI.server()
+	local := p.localAPI.server
 	tasks.Go(func() error { return calls.Run(ctx) })
 	tasks.Go(func() error { return local.ServeRemote(ctx, calls.Listener(relay.Queries), false) })
 	tasks.Go(func() error { return local.ServeRemote(ctx, calls.Listener(relay.Commands), true) })

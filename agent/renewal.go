@@ -2,12 +2,14 @@ package agent
 
 import (
 	"context"
+	"net/http"
 	"os"
 	"sync/atomic"
 	"time"
 
 	"causeway/clustermesh/ca/nodecreds"
 	"causeway/identity/pki"
+	"causeway/internal/helmvalues"
 	"causeway/internal/wait"
 	"causeway/observe/api"
 )
@@ -28,7 +30,10 @@ type renewalPart struct {
 // Start runs the tasks immediately, because later parts wait for etcd, which may
 // reject the current credential.
 func (p *renewalPart) Start(_ context.Context, r *runner) error {
-	r.api.Credentials = p.status
+	r.api.AddToStatus(func(s *api.Status) { s.Credentials = p.status() })
+	r.api.AddRoute(api.PathCredentials, p.rejectCommand)
+	r.api.AddRoute(api.PathCredentials+"/", p.rejectCommand)
+
 	if p.cfg.nodeCredentials() {
 		r.GoNow(func(ctx context.Context) error { return p.credentials.keeper.Run(ctx, p.etcd.client) })
 	}
@@ -70,4 +75,16 @@ func (p *renewalPart) status() (out api.OwnCredentials) {
 		out.Expires = cert.NotAfter
 	}
 	return out
+}
+
+// rejectCommand explains where nodes' credentials are managed.
+func (p *renewalPart) rejectCommand(w http.ResponseWriter, _ *http.Request) {
+	err := api.Forbidden("a node cannot manage nodes' credentials: " +
+		"run this command with --context, or on a machine that runs clustermesh kvstore")
+	if p.status().Mode == api.CredentialsShared {
+		err = api.Conflict("the nodes of cluster %s share one credential: "+
+			"migrate with %v, or without Kubernetes restart clustermesh kvstore with --node-credentials",
+			p.cfg.Cluster.Name, helmvalues.Option("node-credentials", ""))
+	}
+	api.Answer(w, nil, err)
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"causeway/agent/internal/resets"
+	"causeway/agent/internal/sections"
 	"causeway/clustermesh/table"
 	"causeway/lb/l7/state"
 )
@@ -49,7 +50,11 @@ func (p *resetsPart) Start(ctx context.Context, r *runner) error {
 		Proxies: []resets.ProxyFailback{l7.FailBack, gateway.FailBack},
 	})
 
-	r.api.Resets = func() (dead, failback map[string]uint64) { return resetter.Counts(), failbacks.Counts() }
+	r.api.AddReadings(func(readings *sections.Readings) error {
+		readings.Resets = resetter.Counts()
+		readings.Failbacks = failbacks.Counts()
+		return nil
+	})
 	r.problems.Register(resetter.Problems, failbacks.Problems)
 	r.Go(resetter.Run, failbacks.Run)
 	return nil

@@ -2,6 +2,7 @@ package agent
 
 import (
 	"context"
+	"net/http"
 	"time"
 
 	"causeway/agent/internal/exports"
@@ -43,7 +44,10 @@ func (p *scopesPart) Start(_ context.Context, r *runner) error {
 	}
 	p.keeper = exports.New(cfg)
 
-	r.api.PeerVisible = p.visibleTo
+	r.api.AddRoute("GET "+api.PathPeers+"/{name}"+api.PathPeerVisible, func(w http.ResponseWriter, req *http.Request) {
+		visible, err := p.visibleTo(req.Context(), req.PathValue("name"))
+		api.Answer(w, visible, err)
+	})
 	r.problems.Register(p.keeper.Problems)
 	r.Go(p.keeper.Run)
 	return nil

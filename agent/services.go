@@ -5,12 +5,10 @@ import (
 	"log/slog"
 	"net"
 
-	"github.com/cilium/statedb"
-
+	"causeway/agent/internal/serviceapi"
 	"causeway/agent/internal/services"
 	"causeway/agent/internal/vacate"
 	"causeway/clustermesh/table"
-	"causeway/identity"
 	"causeway/internal/cilium"
 	"causeway/lb"
 	"causeway/tunnel/upkeep"
@@ -58,10 +56,7 @@ func (p *servicesPart) derive(_ context.Context, r *runner) error {
 		Guard:      services.Guard(p.cfg.Cluster.Name, p.tables, p.node.claims, p.store.channels.StoreAt),
 		Kubernetes: p.cfg.Kubernetes.Enabled(),
 	}
-	r.api.Services = p.declarer
-	r.api.MistakeFinder = func(read statedb.ReadTxn) func([]lb.Service) []lb.Mistake {
-		return services.MistakeFinder(p.tables, read, identity.NodeName{Cluster: p.cfg.Cluster.Name, Node: p.cfg.Node.Name})
-	}
+
 	r.Go(func(ctx context.Context) error {
 		if err := p.awaitSources(ctx); err != nil || ctx.Err() != nil {
 			return err
@@ -141,4 +136,32 @@ func (p *servicesPart) takesClusterIPs() bool {
 	}
 	// In cni mode, Cilium's interface can only be a leftover.
 	return exists(ipvsInterface) || (p.cfg.Cluster.Chained && exists(cilium.HostInterface))
+}
+
+// serviceAPIPart serves the Services, with what the other features know about them.
+type serviceAPIPart struct {
+	noClose
+	tables   *table.Tables
+	datapath *datapathPart
+	node     *nodePart
+	services *servicesPart
+	export   *exportPart
+	outages  *outagesPart
+	l7Proxy  *l7ProxyPart
+	peers    *peersPart
+}
+
+func (p *serviceAPIPart) Start(_ context.Context, r *runner) error {
+	serviceAPI := &serviceapi.API{
+		Tables: p.tables, Node: p.node.info, Declarer: p.services.declarer, L7: p.l7Proxy.view, Paths: p.outages,
+		Peers: p.peers.watches.List, LacksMaglev: p.datapath.bpf.Frontends().LacksMaglev,
+		Unexportable: p.node.external.Explain,
+	}
+	if exporter := p.export.exporter; exporter != nil {
+		serviceAPI.Unexportable = exporter.Unexportable
+		serviceAPI.ImportProblems = exporter.LeaderProblems
+	}
+
+	serviceAPI.Register(&r.api)
+	return nil
 }

@@ -25,11 +25,11 @@ type shutdownPart struct {
 }
 
 func (p *shutdownPart) Start(_ context.Context, r *runner) error {
-	r.api.AddRoute("POST "+api.PathShutdown, p)
+	r.api.AddRoute("POST "+api.PathShutdown, p.serveShutdown)
 	return nil
 }
 
-func (p *shutdownPart) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (p *shutdownPart) serveShutdown(w http.ResponseWriter, r *http.Request) {
 	p.log.Info("draining this node for a shutdown")
 	p.gossip.member.Drain(true)
 

@@ -8,10 +8,12 @@ import (
 	"path/filepath"
 	"time"
 
+	"causeway/agent/internal/peerapi"
 	"causeway/agent/internal/peers"
 	"causeway/agent/internal/pods"
 	"causeway/agent/internal/problems"
 	"causeway/agent/internal/server"
+	"causeway/agent/internal/serviceapi"
 	"causeway/agent/internal/services"
 	"causeway/agent/internal/tunnels"
 	"causeway/agent/internal/wallclock"
@@ -24,7 +26,6 @@ import (
 	"causeway/clustermesh/peering/records"
 	"causeway/clustermesh/reconcile"
 	"causeway/clustermesh/table"
-	"causeway/datapath"
 	"causeway/identity"
 	"causeway/identity/pki"
 	"causeway/internal/problem"
@@ -135,7 +136,7 @@ func (a *simAgent) wire() []part {
 	a.vacate = vacatePart{log: log, tables: tables, store: store, node: node, services: services}
 
 	return []part{
-		&tablesPart{tables: tables},
+		&tablesPart{tables: tables, refusals: refusals},
 		simStateDirPart{&stateDirPart{cfg: cfg, log: log}},
 		simStorePart{a},
 		simPart(a.startNode),
@@ -166,7 +167,7 @@ func (a *simAgent) wire() []part {
 		simPart(a.startPeers),
 		&clusterDrainAPIPart{clusterDrain: clusterDrain, peers: &a.peers},
 		simPart(a.startReconcilers),
-		simPart(a.startAPI),
+		simPart(func(_ context.Context, r *runner) error { return a.startAPI(r, services.declarer) }),
 	}
 }
 
@@ -180,12 +181,10 @@ func set[P any](p *P, value P) *P {
 type simGatewayAPIPart struct{ *gatewayAPIPart }
 
 func (p simGatewayAPIPart) Start(ctx context.Context, r *runner) error {
-	others := r.api.Routes
-	err := p.gatewayAPIPart.Start(ctx, r)
 	if p.cfg.Kubernetes.Enabled() {
-		r.api.Routes = others
+		return nil
 	}
-	return err
+	return p.gatewayAPIPart.Start(ctx, r)
 }
 
 // simStateDirPart does not probe the disk, which would take a tenth of the time.
@@ -200,10 +199,10 @@ type simStorePart struct{ *simAgent }
 
 func (a simStorePart) Close() error { return a.etcd.Close() }
 
-func (a simStorePart) Start(_ context.Context, r *runner) error {
+func (a simStorePart) Start(context.Context, *runner) error {
 	a.etcd = a.machine.world.etcds[a.cfg.Cluster.Name].client(a.machine)
 	a.store.cfg = a.cfg
-	a.store.watch(a.etcd, a.machine.id, r)
+	a.store.watch(a.etcd, a.machine.id)
 	return nil
 }
 
@@ -373,19 +372,26 @@ func (a *simAgent) startReconcilers(ctx context.Context, r *runner) error {
 	return nil
 }
 
-func (a *simAgent) startAPI(_ context.Context, r *runner) error {
-	r.api.Now = a.clock.Now
-	r.api.Tables = a.tables
-	r.api.Refusals = a.refusals
-	r.api.Problems = &r.problems
-	r.problems.RegisterRules(a.tables, a.refusals)
+func (a *simAgent) startAPI(r *runner, declarer serviceapi.Declarer) error {
+	if a.cfg.Kubernetes.Enabled() {
+		declarer = a.machine.world.apiServer
+	}
+
+	watches := a.peers.watches
+	self := a.node.info
+	serviceAPI := &serviceapi.API{
+		Tables: a.tables, Node: self, Declarer: declarer, L7: simHealthy{}, Peers: watches.List,
+		LacksMaglev: func(lb.PortKey) bool { return false },
+	}
+	peerAPI := &peerapi.API{
+		Tables: a.tables, Self: self.NodeName(), Channels: a.store.channels, Peers: watches, Certs: watches.Certs,
+		StatesSeen: r.problems.PeerStatesSeen, Now: a.clock.Now,
+		Transit:  func() transit.Status { return transit.Status{} },
+		Returned: func(string) time.Time { return time.Time{} },
+	}
+	serviceAPI.Register(&r.api)
+	peerAPI.Register(&r.api)
 	r.problems.RegisterSection(problems.Encryption, a.encryption.enc.Section)
-	r.api.Encryption = a.encryption.enc
-	r.api.Datapath = simHealthy{}
-	r.api.Gossip = simHealthy{}
-	r.api.L7 = simHealthy{}
-	r.api.Kubernetes = func() *api.Kubernetes { return nil }
-	r.api.Exporter = func() *api.Exporter { return nil }
 
 	socket := netip.AddrPortFrom(a.machine.address, 1)
 	listener := a.machine.world.network.listen(socket)
@@ -394,7 +400,7 @@ func (a *simAgent) startAPI(_ context.Context, r *runner) error {
 	})
 	r.Go(func(ctx context.Context) error {
 		close(a.started)
-		return server.New(r.api).Serve(ctx, listener)
+		return server.New(server.Config{Node: self, Tables: a.tables, Problems: &r.problems, Sections: &r.api}).Serve(ctx, listener)
 	})
 	return nil
 }
@@ -402,13 +408,9 @@ func (a *simAgent) startAPI(_ context.Context, r *runner) error {
 // simHealthy stands in for the parts that status reads. They report no problem, so
 // that only the control plane can explain one.
 type simHealthy struct {
-	server.Datapath
-	server.Gossip
 	peers.Links
 }
 
-func (simHealthy) Attach() string                          { return "tcx" }
-func (simHealthy) Drops() ([]datapath.Drop, error)         { return nil, nil }
 func (simHealthy) Overview() gossip.Overview               { return gossip.Overview{} }
 func (simHealthy) Shares(bool) map[lb.PortKey]*api.Serving { return nil }
 func (simHealthy) SetPeers([]string)                       {}

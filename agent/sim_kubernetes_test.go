@@ -215,7 +215,6 @@ func (a *simAgent) startKubernetes(_ context.Context, r *runner) error {
 		return nil
 	}
 	s := a.machine.world.apiServer
-	r.api.Services = s
 	r.api.AddRoutes(s.Handle)
 
 	s.mu.Lock()

@@ -28,17 +28,16 @@ type storePart struct {
 	ownSynced atomic.Pointer[time.Time]
 }
 
-func (p *storePart) Start(_ context.Context, r *runner) error {
-	p.watch(p.etcd.client, p.clusterID.id, r)
+func (p *storePart) Start(context.Context, *runner) error {
+	p.watch(p.etcd.client, p.clusterID.id)
 	return nil
 }
 
 // watch makes etcd the local cluster's channel.
-func (p *storePart) watch(etcd kvstore.Store, id identity.ClusterID, r *runner) {
+func (p *storePart) watch(etcd kvstore.Store, id identity.ClusterID) {
 	p.client = etcd
 	p.channels = peers.NewChannels(&peers.Channel{Cluster: p.cfg.Cluster.Name, ID: id, Local: true, Store: etcd})
 	p.listed = make(chan struct{})
-	r.api.Channels = p.channels
 }
 
 // own returns the local cluster's channel.

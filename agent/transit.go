@@ -42,7 +42,6 @@ func (p *transitPart) Start(_ context.Context, r *runner) (err error) {
 	if err != nil {
 		return err
 	}
-	r.api.Transit = p.client.Status
 	p.configured = make(chan struct{}, 1)
 	return p.supervise(r)
 }

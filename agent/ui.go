@@ -42,7 +42,7 @@ func (p *uiPart) Start(_ context.Context, r *runner) error {
 		Setting: "ui.listen", Address: p.cfg.UI.Listen,
 		Listen: func(address string) (net.Listener, error) { return net.Listen("tcp", address) },
 		Serve: func(ctx context.Context, l net.Listener) error {
-			return p.localAPI.server().ServeUI(ctx, tls.NewListener(connlimit.Listener(l, maxUIConnections), config))
+			return p.localAPI.server.ServeUI(ctx, tls.NewListener(connlimit.Listener(l, maxUIConnections), config))
 		},
 	}
 	r.problems.Register(l.Problems)

@@ -19,11 +19,11 @@ type uninstallPart struct {
 }
 
 func (p *uninstallPart) Start(_ context.Context, r *runner) error {
-	r.api.AddRoute("POST "+api.PathUninstall, p)
+	r.api.AddRoute("POST "+api.PathUninstall, p.serveUninstall)
 	return nil
 }
 
-func (p *uninstallPart) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (p *uninstallPart) serveUninstall(w http.ResponseWriter, r *http.Request) {
 	p.log.Info("telling the peers that this node is being uninstalled")
 	p.node.own.SetUninstalled(r.Context())
 

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"log/slog"
 
+	"causeway/agent/internal/sections"
 	"causeway/internal/wait"
 	"causeway/tunnel/host"
 	"causeway/tunnel/underlay"
@@ -58,7 +59,10 @@ func (p *upkeepPart) Start(_ context.Context, r *runner) (err error) {
 	p.checks.Add(p.routes.kernel.Keep)
 	p.checks.Add(p.routes.locals.Keep)
 	p.checks.Add(p.firewall.rules.Keep)
-	r.api.Repairs = p.checks.Repairs
+	r.api.AddReadings(func(readings *sections.Readings) error {
+		readings.Repairs = p.checks.Repairs()
+		return nil
+	})
 	r.problems.Register(p.checks.Problems)
 	r.Go(p.run)
 	return nil

@@ -25,19 +25,19 @@ func wire(cfg Config, log *slog.Logger, clock wallclock.Clock, tables *table.Tab
 	roster := clustermesh.NewRoster(tables, identity.NodeName{Cluster: cfg.Cluster.Name, Node: cfg.Node.Name})
 	var parts []part
 
-	// Open the listeners, and reject a node that cannot run the agent. The local API
-	// comes before any change to the node, so that a second agent fails before it
-	// touches a running one's state.
-	add(&parts, &tablesPart{tables: tables})
-	localAPI := add(&parts, &localAPIPart{cfg: cfg, log: log, clock: clock, tables: tables, refusals: refusals})
+	// Open the listeners, and reject a node that cannot run the agent. The local API's
+	// socket comes before any change to the node, so that a second agent fails before
+	// it touches a running one's state.
+	add(&parts, &tablesPart{tables: tables, refusals: refusals})
+	socket := add(&parts, &socketPart{cfg: cfg})
 	add(&parts, &stateDirPart{cfg: cfg, log: log})
 	cilium := add(&parts, &ciliumPart{cfg: cfg, log: log, tables: tables})
 	vxlanPort := add(&parts, &vxlanPortPart{cfg: cfg})
-	add(&parts, &metricsPart{cfg: cfg, tables: tables, localAPI: localAPI})
+	metrics := add(&parts, &metricsPart{cfg: cfg})
 	xdsListener := add(&parts, &xdsListenerPart{cfg: cfg})
 
 	// Answer the CNI plugin before etcd is needed, because etcd's volume may need a pod.
-	boot := add(&parts, &bootPart{cfg: cfg, log: log, localAPI: localAPI, cilium: cilium})
+	boot := add(&parts, &bootPart{cfg: cfg, log: log, socket: socket, cilium: cilium})
 
 	// Connect to etcd, and determine the cluster ID and the node number, which the
 	// datapath needs when it loads.
@@ -67,7 +67,7 @@ func wire(cfg Config, log *slog.Logger, clock wallclock.Clock, tables *table.Tab
 	firewall := add(&parts, &firewallPart{
 		cfg: cfg, log: log, cilium: cilium, nodeNumber: nodeNumber, datapath: datapath,
 	})
-	add(&parts, &conntrackPart{cfg: cfg, tables: tables, firewall: firewall})
+	conntrack := add(&parts, &conntrackPart{cfg: cfg, tables: tables, firewall: firewall})
 	encryption := add(&parts, &encryptionPart{
 		cfg: cfg, log: log, tables: tables, store: store, nodeNumber: nodeNumber, transit: transit,
 		underlay: underlay, wireGuard: wireGuard, datapath: datapath,
@@ -83,6 +83,9 @@ func wire(cfg Config, log *slog.Logger, clock wallclock.Clock, tables *table.Tab
 	node := add(&parts, &nodePart{
 		cfg: cfg, log: log, tables: tables, store: store, nodeNumber: nodeNumber, transit: transit,
 		underlay: underlay, datapath: datapath, encryption: encryption,
+	})
+	localAPI := add(&parts, &localAPIPart{
+		cfg: cfg, log: log, tables: tables, socket: socket, metrics: metrics, node: node,
 	})
 	lastKnown := add(&parts, &lastKnownPart{cfg: cfg, log: log, store: store, datapath: datapath, node: node})
 	gatewayObjects := add(&parts, &gatewayObjectsPart{cfg: cfg, log: log, clock: clock, tables: tables, store: store})
@@ -100,7 +103,7 @@ func wire(cfg Config, log *slog.Logger, clock wallclock.Clock, tables *table.Tab
 	})
 
 	// Buffer flow records, and export them.
-	flows := add(&parts, &flowsPart{cfg: cfg, tables: tables, localAPI: localAPI, store: store, node: node})
+	flows := add(&parts, &flowsPart{cfg: cfg, tables: tables, store: store, node: node, localAPI: localAPI})
 	flowSinks := add(&parts, &flowSinksPart{cfg: cfg, log: log, flows: flows})
 	report(&parts, gatewayRows.problems)
 
@@ -284,9 +287,21 @@ func wire(cfg Config, log *slog.Logger, clock wallclock.Clock, tables *table.Tab
 	add(&parts, &effectiveConfigPart{
 		cfg: cfg, cilium: cilium, clusterID: clusterID, underlay: underlay, wireGuard: wireGuard, datapath: datapath,
 	})
-	add(&parts, &historyPart{
+	history := add(&parts, &historyPart{
 		cfg: cfg, log: log, clock: clock, tables: tables, store: store, services: services, flows: flows,
 		kubernetes: kubernetes, l7Proxy: l7Proxy,
+	})
+	add(&parts, &serviceAPIPart{
+		tables: tables, datapath: datapath, node: node, services: services, export: export, outages: outages,
+		l7Proxy: l7Proxy, peers: peers,
+	})
+	add(&parts, &peerAPIPart{
+		clock: clock, tables: tables, store: store, transit: transit, node: node, gossip: gossip, outages: outages,
+		peers: peers, history: history,
+	})
+	add(&parts, &gossipAPIPart{tables: tables, gossip: gossip, outages: outages, peering: peering})
+	add(&parts, &kernelAPIPart{
+		tables: tables, store: store, datapath: datapath, conntrack: conntrack, policies: policies,
 	})
 	add(&parts, &udpSocketsPart{log: log, tables: tables, datapath: datapath})
 	add(&parts, &healthChecksPart{

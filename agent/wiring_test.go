@@ -55,8 +55,8 @@ func TestStartOrder(t *testing.T) {
 		names = append(names, reflect.TypeOf(p).Elem().Name())
 	}
 	for _, order := range []struct{ first, then, why string }{
-		{"tables", "localAPI", "the database stops last"},
-		{"localAPI", "cilium", "a second agent must fail before it removes devices"},
+		{"tables", "socket", "the database stops last"},
+		{"socket", "cilium", "a second agent must fail before it removes devices"},
 		{"vxlanPort", "datapath", "the primary CNI plugin keeps its port"},
 		{"vxlanPort", "boot", "a node that cannot run the agent keeps its CNI chain"},
 		{"boot", "credentials", "etcd's volume may need a pod"},

@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"causeway/agent/internal/sections"
 	"causeway/agent/internal/statefile"
 	"causeway/agent/internal/workloads"
 	"causeway/clustermesh/table"
@@ -49,7 +50,6 @@ func (p *workloadIdentityPart) Start(_ context.Context, r *runner) error {
 		Cluster: p.cfg.Cluster.Name, Mesh: p.cfg.Gossip.Mesh, Peers: p.peerStores, Log: p.log,
 		KeyDir: p.cfg.Socket + svidDirSuffix, BundleFile: filepath.Join(p.cfg.StateDir, "trust-bundles.json"),
 	}
-	r.api.WorkloadIdentity = p.status
 	if !p.cfg.WorkloadIdentity.Enabled {
 		// The handlers of a nil server respond that the feature is disabled.
 		r.api.AddRoutes(p.server.Handle)
@@ -79,6 +79,11 @@ func (p *workloadIdentityPart) Start(_ context.Context, r *runner) error {
 	p.server = workloads.New(cfg)
 	r.problems.Register(p.server.Problems)
 	r.api.AddRoutes(p.server.Handle)
+	r.api.AddToStatus(func(s *api.Status) { s.Federated = p.server.Status().Federated })
+	r.api.AddReadings(func(readings *sections.Readings) error {
+		readings.Workloads = new(p.server.Status())
+		return nil
+	})
 	r.Go(p.server.Run)
 	return nil
 }
@@ -121,14 +126,6 @@ func (p *workloadIdentityPart) peerStores() map[string]kvstore.Store {
 		stores[c.Cluster] = c.Store
 	}
 	return stores
-}
-
-// status is nil while workload identity is disabled.
-func (p *workloadIdentityPart) status() *api.WorkloadIdentity {
-	if p.server == nil {
-		return nil
-	}
-	return new(p.server.Status())
 }
 
 // signByAddress asks for SVIDs without Kubernetes, where the CA holder finds a pod

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"net/http"
 	"slices"
 	"sync"
 	"time"
@@ -177,4 +178,24 @@ func (m *Mesh) respondWithHistory(ctx context.Context, peer string, req request,
 		}
 	}
 	return nil
+}
+
+// serveHistory serves api.PathHistory.
+func (m *Mesh) serveHistory(w http.ResponseWriter, r *http.Request) {
+	values := r.URL.Query()
+	q := api.HistoryQuery{Scope: flow.Scope(values.Get("scope")), Service: values.Get("service")}
+
+	var err error
+	q.Since, err = time.ParseDuration(cmp.Or(values.Get("since"), "0"))
+	if err != nil || q.Since < 0 {
+		api.Answer(w, nil, api.Invalid("since %q: want a duration such as 15m", values.Get("since")))
+		return
+	}
+	if err := q.Scope.Check(); err != nil {
+		api.Answer(w, nil, api.Invalid("%w", err))
+		return
+	}
+
+	events, err := m.History(r.Context(), q)
+	api.Answer(w, events, err)
 }

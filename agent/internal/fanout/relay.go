@@ -31,8 +31,9 @@ type apiCall struct {
 
 var errNotRelayed = errors.New("this request is not relayed between nodes: run the same command on that node")
 
-// Handle registers [api.PathAtNode].
+// Handle registers [api.PathHistory] and [api.PathAtNode].
 func (m *Mesh) Handle(mux *http.ServeMux) {
+	mux.HandleFunc("GET "+api.PathHistory, m.serveHistory)
 	mux.HandleFunc(api.PathAtNode+"/{node}/{path...}", func(w http.ResponseWriter, r *http.Request) {
 		responded := false
 		err := m.relay(w, r, func(item []byte) error {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/cilium/statedb"
 
+	"causeway/agent/internal/peerapi"
 	"causeway/agent/internal/peers"
 	"causeway/agent/internal/problems"
 	"causeway/clustermesh"
@@ -45,7 +46,7 @@ var faults = map[string]func(*faultyNode){
 // faultyNode is east/node1. East and its peer west have two nodes each.
 type faultyNode struct {
 	t *testing.T
-	*Server
+	idleNode
 	// began is when the fault began.
 	began    time.Time
 	store    *reportedStore
@@ -64,8 +65,7 @@ func (s *reportedStore) Status() kvstore.Status { return s.status }
 
 // faultyComponents reads what a fault has changed in a node.
 type faultyComponents struct {
-	Gossip
-	Peers
+	peerapi.Peers
 	n *faultyNode
 }
 
@@ -73,12 +73,12 @@ func (c faultyComponents) List() []api.Peer          { return []api.Peer{c.n.wes
 func (c faultyComponents) Overview() gossip.Overview { return c.n.overview }
 
 func newFaultyNode(t *testing.T) *faultyNode {
-	n := &faultyNode{t: t, Server: newIdleServer(t), began: time.Now().UTC().Add(-3 * time.Minute)}
+	n := &faultyNode{t: t, idleNode: newIdleNode(t), began: time.Now().UTC().Add(-3 * time.Minute)}
 	n.syncEtcd()
 
 	n.checks = new(problems.Table)
 	n.checks.RegisterRules(n.Tables, n.Refusals)
-	n.checks.RegisterSection(problems.Stores, func(s *api.Status) problem.List { return n.Channels.Section(s, n.Refusals) })
+	n.checks.RegisterSection(problems.Stores, func(s *api.Status) problem.List { return n.peers.Channels.Section(s, n.Refusals) })
 	n.checks.RegisterSection(problems.Encryption, func(s *api.Status) problem.List {
 		s.Encryption.Nodes = map[identity.TunnelMode]int{}
 		return nil
@@ -97,8 +97,8 @@ func newFaultyNode(t *testing.T) *faultyNode {
 	}
 
 	components := faultyComponents{n: n}
-	n.Gossip = components
-	n.Peers = components
+	n.gossip.Overview = components.Overview
+	n.peers.Peers = components
 	return n
 }
 
@@ -120,7 +120,7 @@ func (n *faultyNode) syncEtcd() {
 	synctest.Wait()
 
 	n.store = &reportedStore{Store: store, status: kvstore.Status{Connected: true}}
-	n.Channels = peers.NewChannels(&peers.Channel{Cluster: "east", ID: 1, Local: true, Store: n.store, Follower: follower})
+	n.peers.Channels = peers.NewChannels(&peers.Channel{Cluster: "east", ID: 1, Local: true, Store: n.store, Follower: follower})
 }
 
 func (n *faultyNode) disconnectWest(why ...string) {
@@ -151,7 +151,7 @@ func (n *faultyNode) powerOffWest() {
 	n.setWest(identity.Unreachable)
 	n.west.Out = api.Path{Code: api.CodeNoReply, Problem: "data path: no reply through the tunnel"}
 	n.disconnectWest("etcd of cluster west: i/o timeout", n.west.Out.Problem, "gossip: west is unreachable")
-	n.Unreachable = func(map[identity.NodeName][]gossip.UnreachableNodes) []api.Unreachable {
+	n.gossip.Unreachable = func(map[identity.NodeName][]gossip.UnreachableNodes) []api.Unreachable {
 		return []api.Unreachable{{
 			From: "east/node1", Cluster: "west", Nodes: []string{"node1", "node2"}, Count: 2, Total: 2, Since: n.began,
 			Cause: "no port responds",
@@ -217,7 +217,7 @@ func (n *faultyNode) degrade() {
 	n.overview.Nodes[0].Draining = true
 	n.overview.Nodes[1].Draining = true
 	tabletest.Put(n.t, n.Tables, n.Tables.Drains, identity.Drain{Cluster: "west", Drained: true, Since: n.began})
-	n.Transit = func() transit.Status {
+	n.peers.Transit = func() transit.Status {
 		return transit.Status{
 			Running: true,
 			Relays:  []transit.RelayStatus{{Name: "node1", Up: true}, {Name: "node2", Address: "192.0.2.2:7971"}},
@@ -236,16 +236,16 @@ func (n *faultyNode) degrade() {
 }
 
 func (n *faultyNode) fillMaps() {
-	n.MapUsage = func() []api.MapUsage {
-		return []api.MapUsage{{Name: "backends", Entries: 100, Capacity: 100, Waiting: 7}, {Name: "scopes", Waiting: 1}}
-	}
+	n.Sections.AddToStatus(func(s *api.Status) {
+		s.Maps = []api.MapUsage{{Name: "backends", Entries: 100, Capacity: 100, Waiting: 7}, {Name: "scopes", Waiting: 1}}
+	})
 }
 
 // breakFeatures causes problems that do not follow from each other.
 func (n *faultyNode) breakFeatures() {
 	n.fillMaps()
 	n.disconnectWest("clock: cluster west is 5m0s ahead of this node")
-	n.Transit = func() transit.Status { return transit.Status{Error: "the port is in use"} }
+	n.peers.Transit = func() transit.Status { return transit.Status{Error: "the port is in use"} }
 	n.report(
 		problem.New(problem.Datapath, "an interface is not served").Degrading(),
 		problem.New(problem.StateDir, "the disk is full"),

@@ -9,10 +9,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 	dto "github.com/prometheus/client_model/go"
 
+	"causeway/agent/internal/sections"
 	"causeway/clustermesh/peering/records"
-	"causeway/datapath"
 	"causeway/identity"
-	"causeway/lb"
 	"causeway/observe/api"
 )
 
@@ -92,19 +91,10 @@ func describe(name, help string, labels ...string) *prometheus.Desc {
 
 // snapshot is the API state from which metrics are derived.
 type snapshot struct {
-	status     api.Status
-	encryption api.Encryption
-	drops      []api.BPFDrop
-	repairs    map[string]uint64
-	resets     map[string]uint64
-	failbacks  map[string]uint64
-	moves      map[lb.Name]datapath.ConnectMoves
-	certs      []api.Cert
-	backends   map[serviceCluster]int
-	now        time.Time
-	workloads  *api.WorkloadIdentity
-	troubled   []api.Event
-	failovers  uint64
+	sections.Readings
+	status   api.Status
+	backends map[serviceCluster]int
+	now      time.Time
 }
 
 // collector derives metrics from a new snapshot on each scrape.
@@ -140,17 +130,17 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 		e.gauge(metricRouting, float64(r.Tunneled), "tunnel")
 		e.counter(metricRoutingFallbacks, r.Fallbacks)
 	}
-	for path, n := range s.resets {
+	for path, n := range s.Resets {
 		e.counter(metricResets, n, path)
 	}
-	for path, n := range s.failbacks {
+	for path, n := range s.Failbacks {
 		e.counter(metricFailbackResets, n, path)
 	}
-	for service, moves := range s.moves {
+	for service, moves := range s.Moves {
 		e.counter(metricConnectMoves, moves.Refused, service.String(), "refused")
 		e.counter(metricConnectMoves, moves.Silent, service.String(), "silent")
 	}
-	e.workloadIdentity(s.workloads, s.now)
+	e.workloadIdentity(s.Workloads, s.now)
 }
 
 type emitter chan<- prometheus.Metric
@@ -173,10 +163,10 @@ func (e emitter) flag(d *prometheus.Desc, value bool, labels ...string) {
 }
 
 func (e emitter) agent(s snapshot) {
-	e.gauge(metricInfo, 1, s.status.Cluster, s.status.Node, s.status.Version, string(s.encryption.Mode),
+	e.gauge(metricInfo, 1, s.status.Cluster, s.status.Node, s.status.Version, string(s.Encryption.Mode),
 		s.status.Encryption.Kind)
 	e.gauge(metricProblems, float64(len(s.status.Problems)))
-	for _, d := range s.drops {
+	for _, d := range s.Drops {
 		e.counter(metricDrops, d.Packets, d.Reason, d.Direction)
 		e.counter(metricDropBytes, d.Bytes, d.Reason, d.Direction)
 	}
@@ -205,7 +195,7 @@ func (e emitter) agent(s snapshot) {
 }
 
 func (e emitter) encryption(s snapshot) {
-	for _, n := range s.encryption.Nodes {
+	for _, n := range s.Encryption.Nodes {
 		for _, mode := range tunnelModes {
 			e.flag(metricTunnels, n.Mode == mode, n.Cluster, n.Node, string(mode))
 		}
@@ -220,7 +210,7 @@ func (e emitter) encryption(s snapshot) {
 		e.counter(metricReceived, n.Received, n.Cluster, n.Node)
 		e.counter(metricTransmitted, n.Transmitted, n.Cluster, n.Node)
 	}
-	for _, d := range s.encryption.Devices {
+	for _, d := range s.Encryption.Devices {
 		e.gauge(metricDevices, 1, d.Name, d.Kind)
 		e.counter(metricDeviceDrops, d.DroppedReceive, d.Name, "ingress")
 		e.counter(metricDeviceDrops, d.DroppedTransmit, d.Name, "egress")
@@ -228,12 +218,12 @@ func (e emitter) encryption(s snapshot) {
 			e.gauge(metricKeyAge, s.now.Sub(d.Made).Seconds(), d.Name)
 		}
 	}
-	e.counter(metricRotations, s.encryption.Rotations)
-	e.flag(metricRotating, s.encryption.Rotation != nil)
-	for what, n := range s.encryption.Repairs {
+	e.counter(metricRotations, s.Encryption.Rotations)
+	e.flag(metricRotating, s.Encryption.Rotation != nil)
+	for what, n := range s.Encryption.Repairs {
 		e.counter(metricWireGuardRepairs, n, what)
 	}
-	for what, n := range s.repairs {
+	for what, n := range s.Repairs {
 		e.counter(metricNetworkRepairs, n, what)
 	}
 }
@@ -246,9 +236,6 @@ func metricsHandler(collect func() (snapshot, error), more ...func() []*dto.Metr
 		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	all := prometheus.Gatherers{registry}
 	for _, m := range more {
-		if m == nil {
-			continue
-		}
 		all = append(all, prometheus.GathererFunc(func() ([]*dto.MetricFamily, error) { return m(), nil }))
 	}
 	return promhttp.HandlerFor(all, promhttp.HandlerOpts{
@@ -263,27 +250,10 @@ func (s *Server) snapshot() (out snapshot, err error) {
 	if out.status, _, err = s.status(); err != nil {
 		return out, err
 	}
-	if out.drops, _, err = s.bpfDrops(); err != nil {
-		return out, err
-	}
-	out.repairs, out.certs = s.Repairs(), s.Certs.List()
 	if x := out.status.Exporter; x == nil || x.Self {
 		out.backends = countActiveBackends(s.read(), s.Tables)
 	}
-	if s.History != nil {
-		out.troubled, out.failovers = s.History.Services(), s.History.Failovers()
-	}
-	if s.Resets != nil {
-		out.resets, out.failbacks = s.Resets()
-	}
-	if s.ConnectMoves != nil {
-		if out.moves, err = s.ConnectMoves(); err != nil {
-			return out, err
-		}
-	}
-	if s.WorkloadIdentity != nil {
-		out.workloads = s.WorkloadIdentity()
-	}
-	out.encryption, _, err = s.encryption()
+
+	out.Readings, err = s.Sections.Read()
 	return out, err
 }

@@ -108,7 +108,7 @@ func (e emitter) mesh(s snapshot) {
 			e.gauge(metricMembers, float64(store.MembersAway), "silent")
 		}
 	}
-	for _, c := range s.certs {
+	for _, c := range s.Certs {
 		if !c.NotAfter.IsZero() { // zero if unreadable, which is reported as a problem
 			e.gauge(metricCerts, float64(c.NotAfter.Unix()), c.Name)
 		}

@@ -65,7 +65,7 @@ func (p *MetricsPort) Close() {
 
 // ServeMetrics serves metrics on p until ctx is done, but not to the clients that isPeers reports.
 func (s *Server) ServeMetrics(ctx context.Context, p *MetricsPort, isPeers func(netip.Addr) bool) error {
-	handler := metricsHandler(s.snapshot, s.ProxyMetrics, s.FlowMetrics)
+	handler := metricsHandler(s.snapshot, s.Sections.Metrics()...)
 	return p.serve(ctx, rejecting(isPeers, handler), portRetryInterval)
 }
 

@@ -16,6 +16,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/testutil/promlint"
 	dto "github.com/prometheus/client_model/go"
 
+	"causeway/agent/internal/sections"
 	"causeway/clustermesh/table/tabletest"
 	"causeway/identity"
 	"causeway/internal/dev/testenv/port"
@@ -41,16 +42,18 @@ func testSnapshot() (snapshot, error) {
 			Gossip: api.Members{Nodes: []api.NodeLiveness{{
 				Cluster: "west", Node: "node1", State: identity.NodeAlive}}},
 		},
-		encryption: api.Encryption{
-			Mode: identity.EncryptAll, Rotations: 3, Repairs: map[string]uint64{"route": 2},
-			Devices: []api.WireGuardDevice{{Name: "causeway-wg0", Kind: "kernel", Made: now.Add(-time.Hour)}},
-			Nodes: []api.EncryptionNode{
-				{Cluster: "west", Node: "node1", Mode: identity.TunnelWireGuard, Session: true, Handshake: now.Add(-time.Minute), Received: 10, Transmitted: 20, MTU: 1390},
-				{Cluster: "west", Node: "node2", Mode: identity.TunnelClosed, Why: "no key", MTU: 1390},
+		Readings: sections.Readings{
+			Encryption: api.Encryption{
+				Mode: identity.EncryptAll, Rotations: 3, Repairs: map[string]uint64{"route": 2},
+				Devices: []api.WireGuardDevice{{Name: "causeway-wg0", Kind: "kernel", Made: now.Add(-time.Hour)}},
+				Nodes: []api.EncryptionNode{
+					{Cluster: "west", Node: "node1", Mode: identity.TunnelWireGuard, Session: true, Handshake: now.Add(-time.Minute), Received: 10, Transmitted: 20, MTU: 1390},
+					{Cluster: "west", Node: "node2", Mode: identity.TunnelClosed, Why: "no key", MTU: 1390},
+				},
 			},
+			Drops: []api.BPFDrop{{Reason: "came without encryption", Direction: "ingress", Packets: 3, Bytes: 300}},
+			Certs: []api.Cert{{Name: "peer west", NotAfter: time.Unix(2000000000, 0)}},
 		},
-		drops:    []api.BPFDrop{{Reason: "came without encryption", Direction: "ingress", Packets: 3, Bytes: 300}},
-		certs:    []api.Cert{{Name: "peer west", NotAfter: time.Unix(2000000000, 0)}},
 		backends: map[serviceCluster]int{{"shop/cart", "west"}: 2},
 		now:      now,
 	}, nil

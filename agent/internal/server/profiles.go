@@ -8,6 +8,7 @@ import (
 	"runtime/pprof"
 	"time"
 
+	"causeway/agent/internal/sections"
 	"causeway/observe/api"
 )
 
@@ -26,15 +27,15 @@ func cpuProfileOf(r *http.Request) (time.Duration, error) {
 
 // addProfiles comes before the rest of a bundle, whose collection would dominate
 // the profiles. They hold function names and counts, but no memory contents.
-func (b *bundle) addProfiles(ctx context.Context, cpu time.Duration) {
+func addProfiles(ctx context.Context, b *sections.Bundle, cpu time.Duration) {
 	if cpu > 0 {
 		profile, err := cpuProfile(ctx, cpu)
-		b.add("cpu.pprof", profile, err)
+		b.Add("cpu.pprof", profile, err)
 	}
 	runtime.GC() // a heap profile reflects the last collection
 	var heap bytes.Buffer
 	err := pprof.Lookup("heap").WriteTo(&heap, 0)
-	b.add("heap.pprof", heap.Bytes(), err)
+	b.Add("heap.pprof", heap.Bytes(), err)
 }
 
 // cpuProfile fails while another bundle is taking one.

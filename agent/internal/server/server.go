@@ -1,15 +1,14 @@
 // Package server serves the agent's local API and metrics.
 //
-// It owns the agent's socket and reads the tables, kernel state and the status
-// of other components. It must make changes only through those components.
+// It owns the listeners and their allow-lists, lists the shared tables, and assembles the
+// status, the metrics and the support bundle. Features add their routes and sections through
+// package sections. The server itself changes nothing.
 package server
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"net/http"
 	"os"
@@ -18,166 +17,63 @@ import (
 	"sync"
 	"time"
 
-	"github.com/cilium/statedb"
-
-	"causeway/lb"
+	"causeway/agent/internal/problems"
+	"causeway/agent/internal/sections"
+	"causeway/clustermesh/table"
+	"causeway/identity"
 	"causeway/observe/api"
-	"causeway/observe/overview"
 )
 
 // shutdownGrace is how long in-flight requests may take to finish when the
 // agent stops.
 const shutdownGrace = 3 * time.Second
 
-// watchBatchInterval is the minimum interval between updates of a watched list.
-const watchBatchInterval = 100 * time.Millisecond
+// Config holds a Server's dependencies.
+type Config struct {
+	Node    identity.Node // the local node
+	Version string        // of this binary
+	Tables  *table.Tables
+	// Problems adds the node's problems to a status, with the state that its checks examine.
+	Problems *problems.Table
+	// Sections must be complete before the server serves.
+	Sections *sections.Registry
+	// RecentLog returns the tail of the agent's log.
+	RecentLog func() []byte
+}
 
 // Server serves the local API. Anyone who can open the socket has full access,
 // so the socket's mode is 0600.
 type Server struct {
-	Sources
-	started time.Time
+	Config
+	// started returns when the server began to serve, which ends the agent's startup.
+	started func() time.Time
 }
 
-// New returns a Server whose uptime starts now.
-func New(sources Sources) *Server { return &Server{Sources: sources, started: time.Now()} }
+// New returns a Server.
+func New(cfg Config) *Server { return &Server{Config: cfg, started: sync.OnceValue(time.Now)} }
 
 // Serve serves the API on listener until ctx is done.
 func (s *Server) Serve(ctx context.Context, listener net.Listener) error {
+	s.started()
 	return serve(ctx, listener, newHandler(s))
 }
 
 func newHandler(s *Server) http.Handler {
 	mux := http.NewServeMux()
-	list(mux, api.PathStatus, s.status)
-	list(mux, api.PathNodes, s.nodes)
-	list(mux, api.PathEndpoints, s.endpoints)
-	list(mux, api.PathIdentities, s.identities)
-	list(mux, api.PathAddresses, s.addresses)
-	list(mux, api.PathServices, s.services)
-	mux.HandleFunc("GET "+api.PathServiceSummary, s.serviceSummary)
-	if s.QueryHistory != nil {
-		mux.HandleFunc("GET "+api.PathHistory, s.history)
-	}
-	list(mux, api.PathBPFLB, s.bpfLB)
-	list(mux, api.PathBPFAddr, s.bpfAddresses)
-	list(mux, api.PathBPFDrops, s.explainedDrops)
-	list(mux, api.PathMembers, s.members)
-	list(mux, api.PathEncryption, s.encryption)
-	list(mux, api.PathFlows, s.flows)
-	mux.HandleFunc("DELETE "+api.PathNodes+"/{name}", func(w http.ResponseWriter, r *http.Request) {
-		api.Answer(w, struct{}{}, s.Forget(r.Context(), r.PathValue("name")))
-	})
-	mux.HandleFunc("POST "+api.PathRotate, s.rotate)
-	mux.Handle("GET "+api.PathMetrics, metricsHandler(s.snapshot, s.ProxyMetrics, s.FlowMetrics))
-	if s.Observer != nil {
-		api.HandleObserver(mux, s.Observer)
-	}
-	s.handlePeering(mux)
-	mux.HandleFunc(api.PathCredentials, s.rejectCredentials)
-	mux.HandleFunc(api.PathCredentials+"/", s.rejectCredentials)
-	mux.HandleFunc("POST "+api.PathDrain, s.drain(true))
-	mux.HandleFunc("DELETE "+api.PathDrain, s.drain(false))
-	mux.HandleFunc("POST "+api.PathKeyring, s.keyring)
-	mux.HandleFunc("GET "+api.PathDNSDelegation, s.checkDelegation)
-	mux.HandleFunc("POST "+api.PathServices, s.applyServices)
-	mux.HandleFunc("DELETE "+api.PathServices+"/{namespace}/{name}", s.deleteService)
-	mux.HandleFunc("POST "+api.PathServices+"/{namespace}/{name}/try", s.tryService)
-
-	for _, register := range s.Routes {
-		register(mux)
-	}
+	sections.List(mux, api.PathStatus, s.status)
+	sections.List(mux, api.PathNodes, s.nodes)
+	sections.List(mux, api.PathEndpoints, s.endpoints)
+	sections.List(mux, api.PathIdentities, s.identities)
+	sections.List(mux, api.PathAddresses, s.addresses)
+	mux.Handle("GET "+api.PathMetrics, metricsHandler(s.snapshot, s.Sections.Metrics()...))
+	mux.HandleFunc("GET "+api.PathBundle, s.bundle)
+	s.Sections.Handle(mux)
 
 	mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
 		api.Answer(w, nil, api.Missing(
 			"%s %s: not supported by this agent; check that the CLI and agent versions match", r.Method, r.URL.Path))
 	})
 	return mux
-}
-
-// listing returns the current state and channels that are closed when it may
-// have changed. Without channels, the state is polled every second.
-type listing[T any] func() (T, []<-chan struct{}, error)
-
-// list serves a listing: once, or with ?watch=true again whenever it changes.
-func list[T any](mux *http.ServeMux, path string, source listing[T]) {
-	mux.HandleFunc("GET "+path, func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Query().Get("watch") == "true" {
-			stream(w, r, source)
-			return
-		}
-		state, _, err := source()
-		api.Answer(w, state, err)
-	})
-}
-
-func stream[T any](w http.ResponseWriter, r *http.Request, source listing[T]) {
-	w.Header().Set("Content-Type", "application/x-ndjson")
-	out := http.NewResponseController(w)
-	// A client that has stopped reading must not delay shutdown.
-	defer context.AfterFunc(r.Context(), func() { _ = out.SetWriteDeadline(time.Now()) })()
-	var last []byte
-	for {
-		state, changed, err := source()
-		if err != nil {
-			return
-		}
-		data, err := json.Marshal(state)
-		if err != nil {
-			return
-		}
-		if string(data) != string(last) {
-			last = data
-			if _, err := w.Write(append(data, '\n')); err != nil || out.Flush() != nil {
-				return
-			}
-		}
-		if !waitChange(r.Context(), changed) {
-			return
-		}
-	}
-}
-
-// waitChange returns true when something may have changed, and false when ctx
-// is done.
-func waitChange(ctx context.Context, changed []<-chan struct{}) bool {
-	longest := time.Second
-	if len(changed) > 0 {
-		longest = time.Minute
-	}
-	ctx, cancel := context.WithTimeoutCause(ctx, longest, errPollTimeout)
-	defer cancel()
-	set := statedb.NewWatchSet()
-	set.Add(changed...)
-	// Wait coalesces changes for watchBatchInterval, so that a burst is sent once.
-	_, _ = set.Wait(ctx, watchBatchInterval)
-	return ctx.Err() == nil || errors.Is(context.Cause(ctx), errPollTimeout)
-}
-
-var errPollTimeout = errors.New("time to look again")
-
-func (s *Server) serviceSummary(w http.ResponseWriter, r *http.Request) {
-	services, _, err := s.services()
-	summary := overview.Summarize(services, r.URL.Query().Get("detail"))
-	if summary.Detail != nil {
-		s.namePods(summary.Detail)
-	}
-	api.Answer(w, summary, err)
-}
-
-func (s *Server) applyServices(w http.ResponseWriter, r *http.Request) {
-	manifests, err := io.ReadAll(http.MaxBytesReader(w, r.Body, api.MaxBody))
-	if err != nil {
-		api.Answer(w, nil, api.Invalid("manifests: %w", err))
-		return
-	}
-	results, err := s.Services.Apply(r.Context(), manifests)
-	api.Answer(w, results, err)
-}
-
-func (s *Server) deleteService(w http.ResponseWriter, r *http.Request) {
-	name := lb.Name{Namespace: r.PathValue("namespace"), Name: r.PathValue("name")}
-	api.Answer(w, struct{}{}, s.Services.Delete(r.Context(), name))
 }
 
 // serve serves on listener until ctx is done. It waits for in-flight requests,

@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"causeway/agent/internal/sections"
 )
 
 func TestServeEndsAfterItsRequests(t *testing.T) {
@@ -33,7 +35,7 @@ func TestServeEndsAfterItsRequests(t *testing.T) {
 	full := strings.Repeat("x", 1<<20)
 	n := 0
 	// This always changes, so a client that does not read blocks the writer.
-	list(mux, "/watched", func() (string, []<-chan struct{}, error) {
+	sections.List(mux, "/watched", func() (string, []<-chan struct{}, error) {
 		n++
 		return full + string(rune('a'+n%26)), nil, nil
 	})

@@ -8,33 +8,12 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/clustermesh/table/tabletest"
 	"causeway/identity"
-	"causeway/lb"
-	"causeway/observe/api"
 )
 
 // startDeriving runs the service deriver of east/node1 until the test ends.
 func startDeriving(t *testing.T, tables *table.Tables) {
 	node := identity.Node{Cluster: "east", ClusterID: 1, Name: "node1", Address: netip.MustParseAddr("172.29.1.11")}
 	tabletest.Run(t, services.New(tables, node, nil, table.NewRefusals()).Run)
-}
-
-func TestBackendsNameTheirPods(t *testing.T) {
-	s := &Server{}
-	service := &api.Service{Name: lb.Name{Namespace: "shop", Name: "cart"}}
-	s.Tables = tabletest.New(t)
-	for i, pod := range []string{"shop/cart-1", "bank/ledger-1", ""} {
-		ip := netip.AddrFrom4([4]byte{10, 2, 0, byte(i + 1)})
-		tabletest.Put(t, s.Tables, s.Tables.Addresses,
-			identity.Address{Cluster: "west", ClusterID: 2, Prefix: netip.PrefixFrom(ip, 32), Endpoint: pod})
-		service.Backends = append(service.Backends,
-			api.Backend{Address: ip, Cluster: "west"})
-	}
-	s.namePods(service)
-	for i, want := range []string{"cart-1", "", ""} {
-		if got := service.Backends[i].Pod; got != want {
-			t.Errorf("backend %d has the pod %q, want %q", i, got, want)
-		}
-	}
 }
 
 func TestNodeListMarksLostNodes(t *testing.T) {

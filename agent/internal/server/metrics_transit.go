@@ -1,11 +1,6 @@
 package server
 
 import (
-	"cmp"
-	"fmt"
-
-	"causeway/clustermesh/peering/records"
-	"causeway/identity"
 	"causeway/observe/api"
 	"causeway/tunnel/transit"
 )
@@ -31,40 +26,6 @@ var (
 	metricTransitDenied = describe("transit_dropped_total",
 		"Datagrams dropped and connections rejected by the transit process.", "reason")
 )
-
-// transit returns nil if the node does not use transit.
-func (s *Server) transit() *transit.Status {
-	if s.Transit == nil {
-		return nil
-	}
-	if status := s.Transit(); status.Running || status.Error != "" {
-		return &status
-	}
-	return nil
-}
-
-func (s *Server) peers() []api.Peer { return s.withStateAges(withTransit(s.Peers.List(), s.transit())) }
-
-// withTransit adds the state of their links to the transit peers.
-func withTransit(peers []api.Peer, status *transit.Status) []api.Peer {
-	for i := range peers {
-		p := &peers[i]
-		if p.Path != identity.PathTransit || p.State == string(records.Left) {
-			continue
-		}
-		p.Transit = new(cmp.Or(status, &transit.Status{}).Peer(p.Name))
-		if p.Transit.Up {
-			continue
-		}
-		// Everything else that fails is a consequence.
-		p.Why = []string{fmt.Sprintf("the transit link is down, so the state of its nodes is unknown: %s",
-			cmp.Or(p.Transit.Error, "no link responds"))}
-		if p.State == string(records.Connected) {
-			p.State = api.PeerNotConnected
-		}
-	}
-	return peers
-}
 
 func (e emitter) transit(s *api.Status) {
 	transports := []string{transit.UDP, transit.TCP}

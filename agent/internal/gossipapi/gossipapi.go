@@ -1,68 +1,79 @@
-package server
+// Package gossipapi serves gossip in the agent's API: the liveness of all nodes, the drain
+// of this node, and the mesh's keys.
+package gossipapi
 
 import (
 	"context"
 	"net/http"
 
-	"github.com/cilium/statedb"
-
+	"causeway/agent/internal/sections"
 	"causeway/clustermesh/gossip"
 	"causeway/clustermesh/table"
 	"causeway/identity"
 	"causeway/observe/api"
 )
 
-// members returns this node's view of all nodes' liveness.
-func (s *Server) members() (api.Members, []<-chan struct{}, error) {
-	read := s.read()
-	_, c1 := s.Tables.Liveness.AllWatch(read)
-	_, c2 := s.Tables.Reaches.AllWatch(read)
-	return s.membersOf(s.Gossip.Overview()), []<-chan struct{}{c1, c2}, nil
+// API serves the gossip of one node.
+type API struct {
+	Tables   *table.Tables
+	Self     identity.NodeName
+	Overview func() gossip.Overview
+	// Unreachable returns Status.Unreachable, given the other nodes' reports.
+	Unreachable func(map[identity.NodeName][]gossip.UnreachableNodes) []api.Unreachable
+	// Drain drains or undrains this node's backends across the mesh, and returns
+	// the number of nodes notified.
+	Drain func(on bool) (told int, err error)
+	// ChangeKeys changes the keys of the whole mesh.
+	ChangeKeys func(context.Context, gossip.KeyChange) error
 }
 
-func (s *Server) membersOf(o gossip.Overview) api.Members {
+// Register adds the routes, and the members in the status and in a support bundle.
+func (s *API) Register(r *sections.Registry) {
+	r.AddRoutes(func(mux *http.ServeMux) {
+		sections.List(mux, api.PathMembers, s.members)
+		mux.HandleFunc("POST "+api.PathDrain, s.drain(true))
+		mux.HandleFunc("DELETE "+api.PathDrain, s.drain(false))
+		mux.HandleFunc("POST "+api.PathKeyring, s.keyring)
+	})
+
+	r.AddToStatus(func(status *api.Status) {
+		overview := s.Overview()
+		status.Gossip = s.membersOf(overview)
+		status.Unreachable = s.Unreachable(overview.Unreachable)
+	})
+	r.AddToBundle(func(_ context.Context, b *sections.Bundle) { sections.AddList(b, "members", s.members) })
+}
+
+// members returns this node's view of all nodes' liveness.
+func (s *API) members() (api.Members, []<-chan struct{}, error) {
+	read := s.Tables.DB.ReadTxn()
+	_, c1 := s.Tables.Liveness.AllWatch(read)
+	_, c2 := s.Tables.Reaches.AllWatch(read)
+	return s.membersOf(s.Overview()), []<-chan struct{}{c1, c2}, nil
+}
+
+func (s *API) membersOf(o gossip.Overview) api.Members {
 	m := api.Members{
 		Pools: []api.Pool{}, Speakers: map[string][]string{}, Nodes: []api.NodeLiveness{},
 		Clusters: []identity.Reach{}, Transitions: []api.Transition{},
 	}
-	self := s.Node.NodeName()
 	m.Enabled = true
 	m.Speakers = o.Speakers
 	m.Clusters = append(m.Clusters, o.Clusters...)
 	for _, p := range o.Pools {
-		m.Pools = append(m.Pools, pool(p, self))
+		m.Pools = append(m.Pools, pool(p, s.Self))
 	}
 	for _, n := range o.Nodes {
 		m.Nodes = append(m.Nodes, api.NodeLiveness{
 			Liveness: n.Liveness, Address: n.Address, Member: n.Member, Speaker: n.Speaker,
 			RTT:       api.Milliseconds(n.RTT),
-			Suspicion: n.Suspicion, Key: n.Key, Here: n.NodeName() == self,
+			Suspicion: n.Suspicion, Key: n.Key, Here: n.NodeName() == s.Self,
 		})
 	}
 	for _, t := range o.Transitions {
 		m.Transitions = append(m.Transitions, api.Transition(t))
 	}
 	return m
-}
-
-// howLost returns the value of [api.Node.Lost], in the words of status. Only a node's own
-// cluster can report that it is down.
-func howLost(txn statedb.ReadTxn, tables *table.Tables, name identity.NodeName) string {
-	var node identity.Liveness
-	if row, _, ok := tables.Liveness.Get(txn, tables.Liveness.ByKey(name.String())); ok {
-		node = row.Object
-	}
-	cluster, _, isPeer := tables.Reaches.Get(txn, tables.Reaches.ByKey(name.Cluster))
-
-	switch {
-	case node.Probe == identity.ProbeReachable:
-		return "" // This node's own probes override gossip.
-	case node.State == identity.NodeSuspect, node.State == identity.NodeDead, node.State == identity.NodeLeft:
-		return "down"
-	case node.Probe == identity.ProbeUnreachable, isPeer && cluster.Object.State == identity.Unreachable:
-		return "unreachable"
-	}
-	return ""
 }
 
 func pool(p gossip.PoolView, self identity.NodeName) api.Pool {
@@ -80,11 +91,11 @@ func pool(p gossip.PoolView, self identity.NodeName) api.Pool {
 }
 
 // drain handles requests to drain or undrain this node.
-func (s *Server) drain(on bool) http.HandlerFunc {
+func (s *API) drain(on bool) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) {
 		notified, err := s.Drain(on)
 		backends := 0
-		for _, row := range s.Tables.TargetsAt(s.read(), s.Node.NodeName()) {
+		for _, row := range s.Tables.TargetsAt(s.Tables.DB.ReadTxn(), s.Self) {
 			if row.Object.Port.Whole() { // the other targets duplicate these
 				backends++
 			}
@@ -95,7 +106,7 @@ func (s *Server) drain(on bool) http.HandlerFunc {
 
 // keyring handles requests about the mesh's gossip keys. Responses and errors
 // never contain a key.
-func (s *Server) keyring(w http.ResponseWriter, r *http.Request) {
+func (s *API) keyring(w http.ResponseWriter, r *http.Request) {
 	var req api.KeyringRequest
 	if err := api.Decode(r, &req); err != nil {
 		api.Answer(w, nil, err)
@@ -106,7 +117,7 @@ func (s *Server) keyring(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	ring := api.Keyring{Keys: []api.GossipKey{}}
-	for _, k := range s.Gossip.Overview().Keys {
+	for _, k := range s.Overview().Keys {
 		ring.Keys = append(ring.Keys, api.GossipKey{
 			Fingerprint: k.Fingerprint, Primary: k.Primary, Held: k.Held, Used: k.Used, Alive: k.Live,
 		})
@@ -114,7 +125,7 @@ func (s *Server) keyring(w http.ResponseWriter, r *http.Request) {
 	api.Answer(w, ring, nil)
 }
 
-func (s *Server) changeKeyring(ctx context.Context, req api.KeyringRequest) (err error) {
+func (s *API) changeKeyring(ctx context.Context, req api.KeyringRequest) (err error) {
 	var change gossip.KeyChange
 	switch req.Action {
 	case "list":
@@ -133,17 +144,8 @@ func (s *Server) changeKeyring(ctx context.Context, req api.KeyringRequest) (err
 	default:
 		return api.Invalid("action %q: want list, add, use or remove", req.Action)
 	}
-	switch {
-	case s.ChangeKeys != nil:
-		err = s.ChangeKeys(ctx, change)
-	case change.Add != nil:
-		err = s.Gossip.AddKey(change.Add)
-	case change.Use != "":
-		err = s.Gossip.UseKey(change.Use)
-	default:
-		err = s.Gossip.RemoveKey(change.Remove)
-	}
-	if err != nil {
+
+	if err := s.ChangeKeys(ctx, change); err != nil {
 		return api.Conflict("%w", err)
 	}
 	return nil

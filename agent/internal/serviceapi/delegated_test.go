@@ -1,4 +1,4 @@
-package server
+package serviceapi
 
 import (
 	"net/netip"
@@ -12,7 +12,7 @@ import (
 )
 
 func TestServicesOfKubeProxyHaveTheirBackends(t *testing.T) {
-	s := &Server{}
+	s := &API{}
 	name := lb.Name{Namespace: "shop", Name: "cart"}
 	s.Tables = tabletest.New(t)
 	s.Node = identity.Node{Cluster: "east", Name: "node1", Chained: true}

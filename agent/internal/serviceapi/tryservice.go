@@ -1,4 +1,4 @@
-package server
+package serviceapi
 
 import (
 	"cmp"
@@ -34,7 +34,7 @@ const (
 )
 
 // tryService connects to backends of a service, one of each cluster and port.
-func (s *Server) tryService(w http.ResponseWriter, r *http.Request) {
+func (s *API) tryService(w http.ResponseWriter, r *http.Request) {
 	name := lb.Name{Namespace: r.PathValue("namespace"), Name: r.PathValue("name")}
 	if pod := r.URL.Query().Get("from"); pod != "" {
 		tries, err := s.tryFrom(r.Context(), name, pod)
@@ -62,9 +62,7 @@ func (s *Server) tryService(w http.ResponseWriter, r *http.Request) {
 			ctx, cancel := context.WithTimeout(r.Context(), explainTimeout)
 			defer cancel()
 			node := identity.NodeName{Cluster: t.Cluster, Node: t.Node}
-			if s.DiagnoseTimeout != nil {
-				t.Code, t.Cause = s.DiagnoseTimeout(ctx, node)
-			}
+			t.Code, t.Cause = s.Paths.ExplainTimeout(ctx, node)
 		})
 	}
 	all.Wait()
@@ -90,10 +88,7 @@ func lacksSource(t api.Try) bool {
 
 // measurePaths measures the path MTU to the nodes of the backends that responded.
 // A handshake has only small packets, so it passes a black hole.
-func (s *Server) measurePaths(ctx context.Context, tries []api.Try) {
-	if s.MeasureMTU == nil {
-		return
-	}
+func (s *API) measurePaths(ctx context.Context, tries []api.Try) {
 	ctx, cancel := context.WithTimeout(ctx, explainTimeout)
 	defer cancel()
 	byNode := map[identity.NodeName][]*api.Try{}
@@ -105,7 +100,7 @@ func (s *Server) measurePaths(ctx context.Context, tries []api.Try) {
 	var all sync.WaitGroup
 	for node, same := range byNode {
 		all.Go(func() {
-			mtu, path := s.MeasureMTU(ctx, node)
+			mtu, path := s.Paths.MeasureMTU(ctx, node)
 			for _, t := range same {
 				t.MTU = mtu
 				t.PathMTU = path
@@ -117,9 +112,9 @@ func (s *Server) measurePaths(ctx context.Context, tries []api.Try) {
 
 // findBackends returns the service's TCP backends that have one of the IPs. Other
 // addresses are never dialed.
-func (s *Server) findBackends(name lb.Name, ips []string) []api.Try {
+func (s *API) findBackends(name lb.Name, ips []string) []api.Try {
 	tries := []api.Try{}
-	for t := range s.targetsOf(s.read(), name) {
+	for t := range s.targetsOf(s.Tables.DB.ReadTxn(), name) {
 		if t.Port.Protocol != l4.TCP || t.Terminating || !slices.Contains(ips, t.Address.String()) {
 			continue
 		}
@@ -133,11 +128,11 @@ func (s *Server) findBackends(name lb.Name, ips []string) []api.Try {
 
 // chooseBackends returns a backend in service for each cluster and port. It adds one
 // on each of a few nodes that only this node cannot reach, which failover would hide.
-func (s *Server) chooseBackends(name lb.Name) []api.Try {
+func (s *API) chooseBackends(name lb.Name) []api.Try {
 	type kind struct{ cluster, port string }
 	chosen := map[kind]bool{}
 	lost := map[identity.NodeName]bool{}
-	txn := s.read()
+	txn := s.Tables.DB.ReadTxn()
 	tries := []api.Try{}
 	for t := range s.targetsOf(txn, name) {
 		k := kind{t.Cluster, t.Port.Port}
@@ -160,14 +155,14 @@ func (s *Server) chooseBackends(name lb.Name) []api.Try {
 }
 
 // lostHere reports whether only this node's own probes keep a node out of service.
-func (s *Server) lostHere(txn statedb.ReadTxn, node identity.NodeName) bool {
+func (s *API) lostHere(txn statedb.ReadTxn, node identity.NodeName) bool {
 	row, _, ok := s.Tables.Liveness.Get(txn, s.Tables.Liveness.ByKey(node.String()))
 	return ok && row.Object.Probe == identity.ProbeUnreachable && !row.Object.QuarantinedByGossip()
 }
 
 // tryFrom connects to a service as a pod of this node does.
-func (s *Server) tryFrom(ctx context.Context, name lb.Name, pod string) ([]api.Try, error) {
-	txn := s.read()
+func (s *API) tryFrom(ctx context.Context, name lb.Name, pod string) ([]api.Try, error) {
+	txn := s.Tables.DB.ReadTxn()
 	var at *identity.Endpoint
 	for row := range s.Tables.Endpoints.All(txn) {
 		if row.Object.ID() == pod {

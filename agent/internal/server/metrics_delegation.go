@@ -1,18 +1,6 @@
 package server
 
-import (
-	"net/http"
-
-	"causeway/observe/api"
-)
-
-func (s *Server) checkDelegation(w http.ResponseWriter, r *http.Request) {
-	results := []api.DNSDelegation{}
-	if s.DNSDelegation != nil {
-		results = s.DNSDelegation.Check(r.Context())
-	}
-	api.Answer(w, results, nil)
-}
+import "causeway/observe/api"
 
 var metricDNSZones = describe("global_dns_zones",
 	"Global DNS zones by the last check of their delegation: ok, impaired, broken or unknown.", "delegation")

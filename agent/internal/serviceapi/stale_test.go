@@ -1,4 +1,4 @@
-package server
+package serviceapi
 
 import (
 	"net/netip"
@@ -13,7 +13,7 @@ import (
 )
 
 func TestAStrangerAtABackendsIPIsExplained(t *testing.T) {
-	s := &Server{}
+	s := &API{}
 	s.Tables = tabletest.New(t)
 	tables := s.Tables
 	backend := tabletest.Backend("east", 1, "10.1.1.5")
@@ -26,8 +26,8 @@ func TestAStrangerAtABackendsIPIsExplained(t *testing.T) {
 	txn.Commit()
 
 	service := &api.Service{
-		Name: backend.Service, Declared: tables.ServicesNamed(s.read(), backend.Service),
-		Stale: s.staleBackends(s.read(), backend.Service),
+		Name: backend.Service, Declared: tables.ServicesNamed(s.Tables.DB.ReadTxn(), backend.Service),
+		Stale: s.staleBackends(s.Tables.DB.ReadTxn(), backend.Service),
 	}
 	tries := []api.Try{{Cluster: "east", Address: "10.1.1.5:8080"}}
 	s.rejectStrangers(service.Name, tries)

@@ -1,4 +1,4 @@
-package server
+package kernelapi
 
 import (
 	"cmp"
@@ -9,12 +9,12 @@ import (
 )
 
 // flows returns the node's inbound and outbound flows, the latest first.
-func (s *Server) flows() ([]api.Flow, []<-chan struct{}, error) {
+func (s *API) flows() ([]api.Flow, []<-chan struct{}, error) {
 	entries, err := s.Datapath.Flows()
 	if err != nil {
 		return nil, nil, err
 	}
-	txn := s.read()
+	txn := s.Tables.DB.ReadTxn()
 	end := func(n identity.Number) api.FlowEnd {
 		e := api.FlowEnd{Identity: n}
 		if row, _, ok := s.Tables.Identities.Get(txn,

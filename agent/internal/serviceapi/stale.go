@@ -1,4 +1,4 @@
-package server
+package serviceapi
 
 import (
 	"net/netip"
@@ -12,7 +12,7 @@ import (
 
 // staleBackends returns a Service's stale backends, each once. It omits terminating
 // ones, which every rollout leaves for a moment.
-func (s *Server) staleBackends(txn statedb.ReadTxn, name lb.Name) (all []api.StaleBackend) {
+func (s *API) staleBackends(txn statedb.ReadTxn, name lb.Name) (all []api.StaleBackend) {
 	for _, b := range s.Tables.StaleOf(txn, "", name) {
 		if !b.Terminating {
 			all = append(all, api.StaleBackend{Cluster: b.Cluster, Address: b.Address, Pod: b.Endpoint, Reason: b.Reason()})
@@ -23,8 +23,8 @@ func (s *Server) staleBackends(txn statedb.ReadTxn, name lb.Name) (all []api.Sta
 
 // rejectStrangers fails the connections that another pod may have accepted. The targets
 // from which they were chosen follow the tables with a delay.
-func (s *Server) rejectStrangers(name lb.Name, tries []api.Try) {
-	txn := s.read()
+func (s *API) rejectStrangers(name lb.Name, tries []api.Try) {
+	txn := s.Tables.DB.ReadTxn()
 	for _, b := range s.Tables.StaleOf(txn, "", name) {
 		if len(s.Tables.BackendsAt(txn, b.Backend)) > 0 {
 			continue // Another slice lists the pod that has the IP.

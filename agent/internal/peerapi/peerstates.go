@@ -1,4 +1,4 @@
-package server
+package peerapi
 
 import (
 	"cmp"
@@ -9,13 +9,14 @@ import (
 	"causeway/agent/internal/history"
 	"causeway/clustermesh/peering/records"
 	"causeway/identity"
+	"causeway/internal/wait"
 	"causeway/observe/api"
 )
 
 // withStateAges sets the peers' StateSince.
-func (s *Server) withStateAges(peers []api.Peer) []api.Peer {
-	seen := s.Problems.PeerStatesSeen(peers)
-	txn := s.read()
+func (s *API) withStateAges(peers []api.Peer) []api.Peer {
+	seen := s.StatesSeen(peers)
+	txn := s.Tables.DB.ReadTxn()
 
 	for i := range peers {
 		p := &peers[i]
@@ -23,10 +24,7 @@ func (s *Server) withStateAges(peers []api.Peer) []api.Peer {
 		case records.Joining, records.Left:
 			p.StateSince = p.Since
 		case records.Connected:
-			p.StateSince = latest(p.Since, seen[i])
-			if s.History != nil {
-				p.StateSince = latest(p.StateSince, s.History.PeerReturned(p.Name))
-			}
+			p.StateSince = wait.Latest(wait.Latest(p.Since, seen[i]), s.Returned(p.Name))
 		default:
 			expired := firstExpired(s.Now(), p.CertExpires, p.PeerCertExpires)
 			p.StateSince = cmp.Or(s.peerLostSince(txn, p.Name), expired, seen[i])
@@ -45,16 +43,9 @@ func firstExpired(now time.Time, expiries ...time.Time) (first time.Time) {
 	return first
 }
 
-func latest(a, b time.Time) time.Time {
-	if b.After(a) {
-		return b
-	}
-	return a
-}
-
 // peerLostSince returns when gossip, this node's probes or the watch of its etcd lost a peer,
 // or the zero time if none of them has.
-func (s *Server) peerLostSince(txn statedb.ReadTxn, peer string) time.Time {
+func (s *API) peerLostSince(txn statedb.ReadTxn, peer string) time.Time {
 	var probeFailures []time.Time
 	var firstFailure time.Time
 	for row := range s.Tables.Liveness.Prefix(txn, s.Tables.Liveness.ByKey(peer+"/")) {

@@ -1,4 +1,4 @@
-package server
+package kernelapi
 
 import (
 	"net/netip"
@@ -14,12 +14,12 @@ import (
 
 // bpfLB returns the frontends in the kernel, annotated with names from the
 // tables.
-func (s *Server) bpfLB() ([]api.BPFFrontend, []<-chan struct{}, error) {
+func (s *API) bpfLB() ([]api.BPFFrontend, []<-chan struct{}, error) {
 	entries, err := s.Datapath.ListFrontends()
 	if err != nil {
 		return nil, nil, err
 	}
-	txn := s.read()
+	txn := s.Tables.DB.ReadTxn()
 	clusters := s.clusterNames()
 	out := make([]api.BPFFrontend, 0, len(entries))
 	for _, e := range entries {
@@ -41,7 +41,7 @@ func (s *Server) bpfLB() ([]api.BPFFrontend, []<-chan struct{}, error) {
 }
 
 // bpfBackends never returns nil, so that the API has a list instead of null.
-func (s *Server) bpfBackends(
+func (s *API) bpfBackends(
 	txn statedb.ReadTxn, clusters map[identity.ClusterID]string, entries []datapath.BackendEntry,
 ) []api.BPFBackend {
 	out := make([]api.BPFBackend, 0, len(entries))
@@ -66,12 +66,12 @@ func (s *Server) bpfBackends(
 }
 
 // bpfAddresses returns the address entries in the kernel.
-func (s *Server) bpfAddresses() ([]api.BPFAddress, []<-chan struct{}, error) {
+func (s *API) bpfAddresses() ([]api.BPFAddress, []<-chan struct{}, error) {
 	entries, err := s.Datapath.ListAddresses()
 	if err != nil {
 		return nil, nil, err
 	}
-	txn := s.read()
+	txn := s.Tables.DB.ReadTxn()
 	clusters := s.clusterNames()
 	out := make([]api.BPFAddress, 0, len(entries))
 	for _, e := range entries {
@@ -107,10 +107,10 @@ const (
 
 // explainedDrops returns the non-zero drop counters, including conntrack's,
 // which have no byte counts. It adds the flows most recently denied by policy.
-func (s *Server) explainedDrops() ([]api.BPFDrop, []<-chan struct{}, error) {
+func (s *API) explainedDrops() ([]api.BPFDrop, []<-chan struct{}, error) {
 	const maxDenied = 20
 	drops, _, err := s.bpfDrops()
-	if err != nil || s.PolicyDrops == nil {
+	if err != nil {
 		return drops, nil, err
 	}
 	denied, err := s.PolicyDrops()
@@ -125,7 +125,7 @@ func (s *Server) explainedDrops() ([]api.BPFDrop, []<-chan struct{}, error) {
 	return drops, nil, err
 }
 
-func (s *Server) bpfDrops() ([]api.BPFDrop, []<-chan struct{}, error) {
+func (s *API) bpfDrops() ([]api.BPFDrop, []<-chan struct{}, error) {
 	drops, err := s.Datapath.Drops()
 	out := make([]api.BPFDrop, 0, len(drops))
 	for _, d := range drops {
@@ -146,7 +146,7 @@ func (s *Server) bpfDrops() ([]api.BPFDrop, []<-chan struct{}, error) {
 	return out, nil, err
 }
 
-func (s *Server) clusterNames() map[identity.ClusterID]string {
+func (s *API) clusterNames() map[identity.ClusterID]string {
 	names := map[identity.ClusterID]string{}
 	for _, c := range s.Channels.All() {
 		names[c.ID] = c.Cluster

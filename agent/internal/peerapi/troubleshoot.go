@@ -1,9 +1,12 @@
-package server
+package peerapi
 
 import (
 	"net/http"
+	"slices"
+	"strings"
 	"sync"
 
+	"causeway/agent/internal/outages"
 	"causeway/agent/internal/peers"
 	"causeway/clustermesh/ca/caholder"
 	"causeway/clustermesh/peering/peercheck"
@@ -11,7 +14,7 @@ import (
 )
 
 // troubleshoot handles requests to check the connection to one peer or to all.
-func (s *Server) troubleshoot(w http.ResponseWriter, r *http.Request) {
+func (s *API) troubleshoot(w http.ResponseWriter, r *http.Request) {
 	var req api.TroubleshootRequest
 	if err := api.Decode(r, &req); err != nil {
 		api.Answer(w, nil, err)
@@ -45,10 +48,19 @@ func (s *Server) troubleshoot(w http.ResponseWriter, r *http.Request) {
 			}
 			result := api.TroubleshootEvent{Peer: c.Cluster, Verdict: verdict, OK: verdict == ""}
 			if !result.OK {
-				result.Since = s.peerLostSince(s.read(), c.Cluster)
+				result.Since = s.peerLostSince(s.Tables.DB.ReadTxn(), c.Cluster)
 			}
 			out.Send(result)
 		})
 	}
 	all.Wait()
+}
+
+// lostByOthers describes the nodes of a peer that other nodes of this cluster cannot
+// reach. This node's own checks do not cover those paths.
+func (s *API) lostByOthers(peer string) string {
+	pairs := slices.DeleteFunc(s.Unreachable(), func(u api.Unreachable) bool {
+		return u.Cluster != peer || u.From == s.Self.String()
+	})
+	return strings.Join(outages.Problems(pairs).Messages(), "; ")
 }

@@ -1,4 +1,4 @@
-package server
+package serviceapi
 
 import (
 	"iter"
@@ -20,7 +20,7 @@ const delegatedKind = "delegated"
 
 // delegatedTargets returns the targets that a Service would have if this node
 // balanced it. The caller has found none in the table.
-func (s *Server) delegatedTargets(txn statedb.ReadTxn, name lb.Name) (all []lb.Target) {
+func (s *API) delegatedTargets(txn statedb.ReadTxn, name lb.Name) (all []lb.Target) {
 	if !s.Node.Chained {
 		return nil
 	}
@@ -40,7 +40,7 @@ func (s *Server) delegatedTargets(txn statedb.ReadTxn, name lb.Name) (all []lb.T
 }
 
 // targetsOf returns a Service's targets, whoever balances it.
-func (s *Server) targetsOf(txn statedb.ReadTxn, name lb.Name) iter.Seq[lb.Target] {
+func (s *API) targetsOf(txn statedb.ReadTxn, name lb.Name) iter.Seq[lb.Target] {
 	for range s.Tables.EachTargetOf(txn, name) {
 		return s.Tables.EachTargetOf(txn, name)
 	}
@@ -49,7 +49,7 @@ func (s *Server) targetsOf(txn statedb.ReadTxn, name lb.Name) iter.Seq[lb.Target
 
 // delegatedAddresses returns the TCP ports at a Service's cluster IPs. The caller has
 // found no frontends.
-func (s *Server) delegatedAddresses(txn statedb.ReadTxn, name lb.Name) (all []netip.AddrPort) {
+func (s *API) delegatedAddresses(txn statedb.ReadTxn, name lb.Name) (all []netip.AddrPort) {
 	own := lb.ServiceView{Declared: s.Tables.ServicesNamed(txn, name)}.Of(s.Node.Cluster)
 	if !s.Node.Chained || own == nil {
 		return nil

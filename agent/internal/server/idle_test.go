@@ -16,10 +16,15 @@ import (
 	"time"
 
 	"github.com/cilium/statedb"
-	dto "github.com/prometheus/client_model/go"
 
+	"causeway/agent/internal/gossipapi"
+	"causeway/agent/internal/kernelapi"
+	"causeway/agent/internal/peerapi"
 	"causeway/agent/internal/peers"
 	"causeway/agent/internal/problems"
+	"causeway/agent/internal/sections"
+	"causeway/agent/internal/serviceapi"
+	"causeway/agent/internal/tunnelapi"
 	"causeway/clustermesh"
 	"causeway/clustermesh/gossip"
 	"causeway/clustermesh/table"
@@ -31,10 +36,12 @@ import (
 	"causeway/lb"
 	"causeway/observe/api"
 	"causeway/tunnel/host"
+	"causeway/tunnel/transit"
+	"causeway/tunnel/vxlan"
 )
 
 // fakeComponents implements the server's dependencies for an idle node.
-type fakeComponents struct{ Gossip }
+type fakeComponents struct{}
 
 func (fakeComponents) Attach() string                                   { return "tcx" }
 func (fakeComponents) Drops() ([]datapath.Drop, error)                  { return nil, nil }
@@ -53,16 +60,23 @@ func (fakeComponents) Rotate(context.Context) (identity.TunnelKey, bool, error) 
 }
 
 // noPeers and noCerts return empty lists.
-type noPeers struct{ Peers }
+type noPeers struct{ peerapi.Peers }
 
 func (noPeers) List() []api.Peer { return []api.Peer{} }
 
-type noCerts struct{ Certs }
+type noCerts struct{ peerapi.Certs }
 
 func (noCerts) List() []api.Cert { return []api.Cert{} }
 
-// newIdleServer returns the server of a node that has just started.
-func newIdleServer(t *testing.T) *Server {
+// idleNode is a node that has just started. Tests may replace what its features read.
+type idleNode struct {
+	*Server
+	Refusals *table.Refusals
+	gossip   *gossipapi.API
+	peers    *peerapi.API
+}
+
+func newIdleNode(t *testing.T) idleNode {
 	tables := tabletest.New(t)
 	refusals := table.NewRefusals()
 	store := fake.NewMemory()
@@ -81,17 +95,40 @@ func newIdleServer(t *testing.T) *Server {
 		return problem.List{problem.New(problem.Listen, "the port is taken"), problem.New(problem.Other, "the roof leaks")}
 	})
 
-	return New(Sources{
-		Node: node, Version: "1", Config: map[string]string{"socket": "here"}, Now: time.Now,
-		Tables: tables, Refusals: refusals, Channels: channels, Problems: checks,
-		Datapath: fakeComponents{}, Encryption: fakeComponents{}, Gossip: fakeComponents{}, Peers: noPeers{},
-		Certs: noCerts{}, Services: fakeComponents{}, L7: fakeComponents{},
-		Kubernetes: func() *api.Kubernetes { return nil }, Exporter: func() *api.Exporter { return nil },
-		Repairs:        func() map[string]uint64 { return nil },
-		ConntrackDrops: func() (host.ConntrackDrops, error) { return host.ConntrackDrops{Full: 3}, nil },
-		ProxyMetrics:   func() []*dto.MetricFamily { return nil },
-		RecentLog:      func() []byte { return []byte("a line\n") },
+	var idle fakeComponents
+	registry := new(sections.Registry)
+	n := idleNode{Refusals: refusals}
+	n.Server = New(Config{
+		Node: node, Version: "1", Tables: tables, Problems: checks, Sections: registry,
+		RecentLog: func() []byte { return []byte("a line\n") },
 	})
+	n.gossip = &gossipapi.API{
+		Tables: tables, Self: node.NodeName(), Overview: idle.Overview,
+		Unreachable: func(map[identity.NodeName][]gossip.UnreachableNodes) []api.Unreachable { return nil },
+	}
+	n.peers = &peerapi.API{
+		Tables: tables, Self: node.NodeName(), Channels: channels, Peers: noPeers{}, Certs: noCerts{}, Now: time.Now,
+		Transit:    func() transit.Status { return transit.Status{} },
+		StatesSeen: func(all []api.Peer) []time.Time { return n.Problems.PeerStatesSeen(all) },
+		Returned:   func(string) time.Time { return time.Time{} },
+	}
+	kernel := &kernelapi.API{
+		Tables: tables, Channels: channels, Datapath: idle, Device: vxlan.DefaultName,
+		ConntrackDrops: func() (host.ConntrackDrops, error) { return host.ConntrackDrops{Full: 3}, nil },
+		PolicyDrops:    func() ([]api.PolicyFlow, error) { return nil, nil },
+	}
+	tunnels := &tunnelapi.API{Tables: tables, Encryption: idle, Drops: idle.Drops}
+	services := &serviceapi.API{Tables: tables, Node: node, Declarer: idle, L7: idle, Peers: noPeers{}.List}
+
+	n.gossip.Register(registry)
+	n.peers.Register(registry)
+	kernel.Register(registry)
+	tunnels.Register(registry)
+	services.Register(registry)
+	registry.AddToBundle(func(_ context.Context, b *sections.Bundle) {
+		b.AddJSON("config", map[string]string{"socket": "here"}, nil)
+	})
+	return n
 }
 
 func get(t *testing.T, h http.Handler, method, path string) (int, []byte) {
@@ -102,7 +139,7 @@ func get(t *testing.T, h http.Handler, method, path string) (int, []byte) {
 }
 
 func TestStatusSaysWhatEachSourceSays(t *testing.T) {
-	h := newHandler(newIdleServer(t))
+	h := newHandler(newIdleNode(t).Server)
 	_, body := get(t, h, "GET", api.PathStatus)
 	var status api.Status
 	if err := json.Unmarshal(body, &status); err != nil {
@@ -150,7 +187,7 @@ func TestStatusSaysWhatEachSourceSays(t *testing.T) {
 
 func TestABundleHasItAll(t *testing.T) {
 	w := httptest.NewRecorder()
-	newHandler(newIdleServer(t)).ServeHTTP(w, httptest.NewRequest("GET", api.PathBundle+"?cpuProfile=10ms", nil))
+	newHandler(newIdleNode(t).Server).ServeHTTP(w, httptest.NewRequest("GET", api.PathBundle+"?cpuProfile=10ms", nil))
 	packed, err := gzip.NewReader(w.Body)
 	if err != nil {
 		t.Fatal(err)

@@ -1,0 +1,95 @@
+// Package serviceapi serves the Services in the agent's API. It lists them with their
+// backends, shares and mistakes, passes on declarations, and tries their backends.
+package serviceapi
+
+import (
+	"context"
+	"io"
+	"net/http"
+
+	"github.com/cilium/statedb"
+
+	"causeway/agent/internal/sections"
+	"causeway/clustermesh/table"
+	"causeway/identity"
+	"causeway/internal/problem"
+	"causeway/lb"
+	"causeway/observe/api"
+	"causeway/observe/overview"
+)
+
+// API serves the Services of one node.
+type API struct {
+	Tables   *table.Tables
+	Node     identity.Node
+	Declarer Declarer
+	L7       L7
+	Paths    Paths
+	Peers    func() []api.Peer
+	// LacksMaglev returns api.Frontend.MaglevFull.
+	LacksMaglev func(lb.PortKey) bool
+	// Unexportable returns why other clusters cannot use a backend of a Service. It may be nil.
+	Unexportable func(statedb.ReadTxn, lb.Name) error
+	// ImportProblems returns those with the ID problem.Import. It is nil without Kubernetes.
+	ImportProblems func() problem.List
+}
+
+// A Declarer stores the Services that users declare.
+type Declarer interface {
+	Apply(ctx context.Context, manifests []byte) ([]api.ServiceResult, error)
+	Delete(ctx context.Context, name lb.Name) error
+}
+
+// L7 reports on L7 load balancing.
+type L7 interface {
+	// Shares reports how the pods' proxy, or the gateway's, divides requests.
+	Shares(gateway bool) map[lb.PortKey]*api.Serving
+}
+
+// Paths examines the path to a backend's node.
+type Paths interface {
+	// ExplainTimeout returns the Code and Cause of an api.Try that got no response.
+	ExplainTimeout(context.Context, identity.NodeName) (code, cause string)
+	// MeasureMTU returns the MTU and PathMTU of an api.Try.
+	MeasureMTU(context.Context, identity.NodeName) (mtu, path int)
+}
+
+// Register adds the routes, and the Services in a support bundle.
+func (s *API) Register(r *sections.Registry) {
+	r.AddRoutes(func(mux *http.ServeMux) {
+		sections.List(mux, api.PathServices, s.services)
+		mux.HandleFunc("GET "+api.PathServiceSummary, s.serviceSummary)
+		mux.HandleFunc("POST "+api.PathServices, s.applyServices)
+		mux.HandleFunc("DELETE "+api.PathServices+"/{namespace}/{name}", s.deleteService)
+		mux.HandleFunc("POST "+api.PathServices+"/{namespace}/{name}/try", s.tryService)
+	})
+
+	r.AddToBundle(func(_ context.Context, b *sections.Bundle) {
+		targets := s.Tables.Targets.NumObjects(s.Tables.DB.ReadTxn())
+		sections.AddList(b, "tables/services", sections.UpToLimit(targets, s.services))
+	})
+}
+
+func (s *API) serviceSummary(w http.ResponseWriter, r *http.Request) {
+	services, _, err := s.services()
+	summary := overview.Summarize(services, r.URL.Query().Get("detail"))
+	if summary.Detail != nil {
+		s.namePods(summary.Detail)
+	}
+	api.Answer(w, summary, err)
+}
+
+func (s *API) applyServices(w http.ResponseWriter, r *http.Request) {
+	manifests, err := io.ReadAll(http.MaxBytesReader(w, r.Body, api.MaxBody))
+	if err != nil {
+		api.Answer(w, nil, api.Invalid("manifests: %w", err))
+		return
+	}
+	results, err := s.Declarer.Apply(r.Context(), manifests)
+	api.Answer(w, results, err)
+}
+
+func (s *API) deleteService(w http.ResponseWriter, r *http.Request) {
+	name := lb.Name{Namespace: r.PathValue("namespace"), Name: r.PathValue("name")}
+	api.Answer(w, struct{}{}, s.Declarer.Delete(r.Context(), name))
+}
