@@ -8,7 +8,6 @@ import (
 	"causeway/agent/internal/boundary"
 	"causeway/clustermesh/table"
 	"causeway/internal/problem"
-	"causeway/internal/wait"
 )
 
 // boundariesPart keeps causeway.io/only-clusters enforced across a restart, and
@@ -30,12 +29,10 @@ func (p *boundariesPart) Start(_ context.Context, r *runner) error {
 		return now.Problems(memory.Services())
 	})
 	r.Go(func(ctx context.Context) error {
-		for started := time.Now(); !p.store.channels.IsSynced(p.store.own().ID) || !p.store.synced(true, started); {
-			if !wait.Sleep(ctx, 100*time.Millisecond) {
-				return nil
-			}
+		started := time.Now()
+		if awaitClosed(ctx, p.store.channels.OwnSynced()) && p.store.channels.AwaitUsable(ctx, started) {
+			p.services.balancer.ReleaseBoundaries()
 		}
-		p.services.balancer.ReleaseBoundaries()
 		return nil
 	})
 	return memory.Restore(filepath.Join(p.cfg.StateDir, "boundaries.json"), p.cfg.Kubernetes.Enabled())

@@ -26,7 +26,7 @@ func (p *peeringPart) nodeConfig() (*peering.NodeConfig, error) {
 			return row.Object, true
 		},
 		Describe: func(context.Context) peering.Description {
-			_, problems := p.store.own().State(p.refusals, started)
+			_, problems := p.store.channels.Own().State(p.refusals, started)
 			return peering.Description{Assigned: p.clusterID.assigned, Problems: problems.Messages()}
 		},
 		RingApplied: p.keyring.syncer.AwaitApplied, SealSecret: p.gossip.setSealSecret,
@@ -53,7 +53,7 @@ func (p *peeringPart) caHolderRoutes() caholder.Routes {
 		Peering: p.service, Store: p.backups(), Access: p.service.Decisions, Elsewhere: p.caHolderHint(), Now: p.clock.Now,
 		SetPath: p.service.SetPath, SetRelay: p.service.SetRelay, EditScope: p.service.EditScope,
 		Problems: func() []string {
-			_, problems := p.store.own().State(p.refusals, started)
+			_, problems := p.store.channels.Own().State(p.refusals, started)
 			return problems.Messages()
 		},
 	}

@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"causeway/agent/internal/clusterdrain"
+	"causeway/agent/internal/peers"
 	"causeway/agent/internal/wallclock"
 	"causeway/clustermesh/table"
-	"causeway/internal/wait"
 )
 
 // clusterDrainPart keeps the drain state of the whole cluster.
@@ -44,13 +44,11 @@ func (p *clusterDrainPart) Start(ctx context.Context, r *runner) error {
 	return p.drainer.Restore()
 }
 
-// awaitBackends waits up to peersGrace for the backends of all clusters.
+// awaitBackends waits up to peers.PeersGrace for the backends of all clusters.
 func (p *clusterDrainPart) awaitBackends(ctx context.Context) {
-	for started := time.Now(); !p.store.synced(true, started) && time.Since(started) < peersGrace; {
-		if !wait.Sleep(ctx, 100*time.Millisecond) {
-			return
-		}
-	}
+	ctx, cancel := context.WithTimeout(ctx, peers.PeersGrace)
+	defer cancel()
+	p.store.channels.AwaitUsable(ctx, time.Now())
 }
 
 // clusterDrainAPIPart serves "clustermesh drain --cluster", which reports on the peers.
@@ -61,8 +59,6 @@ type clusterDrainAPIPart struct {
 }
 
 func (p *clusterDrainAPIPart) Start(_ context.Context, r *runner) error {
-	drainer := p.clusterDrain.drainer
-	drainer.Peers = p.peers.watches.List
-	r.api.AddRoutes(drainer.Handle)
+	r.api.AddRoutes(p.clusterDrain.drainer.Routes(p.peers.watches.List))
 	return nil
 }

@@ -1,7 +1,6 @@
 package agent
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -13,10 +12,10 @@ import (
 	"causeway/agent/internal/problems"
 	"causeway/agent/internal/tunnelapi"
 	"causeway/agent/internal/tunnels"
-	"causeway/clustermesh/peering/records"
 	"causeway/clustermesh/table"
 	"causeway/identity"
 	"causeway/internal/problem"
+	"causeway/internal/wait"
 	"causeway/tunnel/transit"
 	"causeway/tunnel/wireguard"
 )
@@ -36,20 +35,21 @@ type encryptionPart struct {
 	// publishKeys puts the WireGuard keys into this node's entry, which is first
 	// built from them.
 	publishKeys callback[func(context.Context, []identity.TunnelKey)]
-	// prove checks that an agent of a peer answers at an endpoint.
-	prove callback[func(context.Context, records.Peer, netip.AddrPort) error]
 
 	enc     *tunnels.Encryption
 	tunnels *tunnels.Deriver
 	// ports tracks the UDP ports that tunnels to other nodes use.
 	ports *tunnels.Ports
+	// proofs knows which IPs belong to peers' nodes. peeringPart runs it, because it
+	// asks their agents.
+	proofs *tunnels.Proofs
 }
 
 // Start opens WireGuard before any etcd is read, so that sessions exist before
 // their nodes are known. If this node does not require encryption, it still
 // adopts the devices of a previous run, because other nodes may require it.
 func (p *encryptionPart) Start(ctx context.Context, r *runner) error {
-	r.require(&p.publishKeys, &p.prove)
+	r.require(&p.publishKeys)
 
 	p.wireGuard.wait()
 	cfg, err := p.wireGuard.config()
@@ -65,14 +65,13 @@ func (p *encryptionPart) Start(ctx context.Context, r *runner) error {
 	if err != nil {
 		return err
 	}
-	proofs, err := p.loadProofs()
-	if err != nil {
+	if p.proofs, err = p.loadProofs(); err != nil {
 		return err
 	}
 	every, _ := time.ParseDuration(p.cfg.Encryption.RotateEvery) // validated with the configuration
 	p.enc = tunnels.NewEncryption(tunnels.Config{
 		Tables: p.tables, Node: p.nodeNumber.self, Mode: p.cfg.Encryption.Mode, MTU: p.underlay.mtu, Before: before,
-		Proofs: proofs, Every: every, Log: p.log,
+		Proofs: p.proofs, Every: every, Log: p.log,
 		Open: func(ctx context.Context) (tunnels.WireGuard, error) {
 			wg, err := wireguard.Open(ctx, cfg)
 			if err != nil {
@@ -102,7 +101,7 @@ func (p *encryptionPart) Start(ctx context.Context, r *runner) error {
 	r.problems.RegisterSection(problems.Encryption, p.enc.Section)
 	r.problems.Register(p.enc.StallWarnings)
 	r.problems.Register(func() problem.List { return tunnels.FIPSWarnings(tunnels.FIPSSetting, p.enc.Keys()) })
-	r.Go(p.tunnels.Run, proofs.Run)
+	r.Go(p.tunnels.Run)
 	return nil
 }
 
@@ -132,24 +131,15 @@ func (p *encryptionPart) loadProofs() (*tunnels.Proofs, error) {
 	}
 	return tunnels.NewProofs(tunnels.ProofsConfig{
 		Tables: p.tables, Cluster: p.cfg.Cluster.Name, Path: filepath.Join(p.cfg.StateDir, tunnels.ProofsFile),
-		Inherited: inherited, Prove: p.proveAddress, Log: p.log,
-		IsSynced: func(id identity.ClusterID) bool { return p.store.channels.IsSynced(id) },
+		Inherited: inherited, Log: p.log,
+		IsSynced: p.store.channels.IsSynced,
 	})
-}
-
-func (p *encryptionPart) proveAddress(ctx context.Context, n identity.Node) error {
-	channel := p.store.channels.Get(n.Cluster)
-	if channel == nil {
-		return fmt.Errorf("cluster %s is not connected", n.Cluster)
-	}
-	endpoint := netip.AddrPortFrom(n.Address, cmp.Or(n.PeeringPort, p.cfg.Peering.Port))
-	return p.prove.get()(ctx, channel.Peer(), endpoint)
 }
 
 // keysArePublished reports whether the local etcd has synced and holds this
 // node's current keys.
 func (p *encryptionPart) keysArePublished() bool {
-	if !p.store.channels.IsSynced(p.store.own().ID) {
+	if !wait.IsClosed(p.store.channels.OwnSynced()) {
 		return false
 	}
 	txn := p.tables.DB.ReadTxn()

@@ -44,6 +44,7 @@ type exportPart struct {
 
 func (p *exportPart) Start(_ context.Context, r *runner) error {
 	if p.kubernetes.source == nil {
+		p.gossip.exportSettled.set(func(string) bool { return true }) // Nothing is exported.
 		return nil
 	}
 	p.settledChanged = [2]chan struct{}{make(chan struct{}, 1), make(chan struct{}, 1)}
@@ -60,13 +61,13 @@ func (p *exportPart) Start(_ context.Context, r *runner) error {
 		Tell:         p.gossip.publishNews,
 		WhileLeading: p.lead,
 		KnowsBackends: func() bool {
-			return wait.IsClosed(p.kubernetes.source.Synced()) && p.store.channels.IsUsable(p.store.own().ID)
+			return wait.IsClosed(p.kubernetes.synced) && wait.IsClosed(p.store.channels.OwnUsable())
 		},
 		Incarnation: func(node string) uint64 {
 			return p.gossip.member.IncarnationOf(identity.NodeName{Cluster: p.cfg.Cluster.Name, Node: node})
 		},
 	})
-	p.gossip.exportSettled = p.exporter.Settled
+	p.gossip.exportSettled.set(p.exporter.Settled)
 
 	r.api.AddToStatus(func(s *api.Status) { s.Exporter = exporterStatus(p.exporter) })
 	r.problems.Register(p.exporter.Problems, p.exporter.LeaderProblems)
@@ -81,14 +82,14 @@ func (p *exportPart) awaitSources(ctx context.Context, synced chan<- struct{}) {
 		return
 	}
 
-	p.services.awaitAddresses(ctx) // They tell which backends are stale.
+	awaitAddresses(ctx, p.store.channels, p.node.own) // They tell which backends are stale.
 
 	// Without the other nodes' addresses, their forwarders would be withdrawn.
 	if len(p.cfg.Cluster.ExternalBackendCIDRs) > 0 && !awaitClosed(ctx, p.store.channels.OwnUsable()) {
 		return
 	}
 
-	if awaitClosed(ctx, p.kubernetes.source.Synced()) {
+	if awaitClosed(ctx, p.kubernetes.synced) {
 		close(synced)
 	}
 }

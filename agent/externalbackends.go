@@ -25,7 +25,7 @@ type externalBackendsPart struct {
 func (p *externalBackendsPart) Start(_ context.Context, r *runner) error {
 	keeper := external.NewSupervisor(external.Config{
 		Directory: p.node.external, Pods: p.pods.manager, HostPod: p.kubernetes.source.HostPod, Log: p.log,
-		Complete: func() bool { return p.store.channels.IsUsable(p.store.own().ID) },
+		Complete: p.store.channels.OwnUsable(),
 		Probe:    host.ProbeAsForwarder, Connections: host.ForwardedConnections,
 	})
 	r.problems.RegisterAt(problems.Forwarders, keeper.Problems)

@@ -77,7 +77,7 @@ func (p *flowCollectorPart) awaitNames(ctx context.Context) {
 	defer cancel()
 	poll := time.NewTicker(20 * time.Millisecond)
 	defer poll.Stop()
-	for started := time.Now(); !p.store.synced(false, started) || !p.policies.enforcer.Whole(); {
+	for started := time.Now(); !p.store.channels.AllRead(started) || !p.policies.enforcer.Whole(); {
 		select {
 		case <-poll.C:
 		case <-ctx.Done():

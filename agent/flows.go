@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"causeway/agent/internal/fanout"
-	"causeway/agent/internal/history"
 	"causeway/agent/internal/sections"
 	"causeway/clustermesh/peering/records"
 	"causeway/clustermesh/table"
@@ -49,11 +48,10 @@ type flowsPart struct {
 	store    *storePart
 	node     *nodePart
 	localAPI *localAPIPart
+	history  *historyPart
 
 	// transport reaches other agents, through the service that also delivers their queries.
 	transport callback[flowTransport]
-	// testimony returns this node's events of a period, for other agents.
-	testimony callback[func(time.Duration) history.Testimony]
 
 	// buffer is nil if flows are off.
 	buffer *flow.Store
@@ -70,7 +68,7 @@ type flowTransport interface {
 }
 
 func (p *flowsPart) Start(_ context.Context, r *runner) error {
-	r.require(&p.transport, &p.testimony)
+	r.require(&p.transport)
 
 	name := p.cfg.Cluster.Name + "/" + p.cfg.Node.Name
 	if p.cfg.Flows.On() {
@@ -113,7 +111,7 @@ func (p *flowsPart) newFanout(store *flow.Store) *fanout.Mesh {
 		RTT:       func(peer string) time.Duration { return p.transport.get().RTT(peer) },
 		Transport: func() fanout.Transport { return p.transport.get() },
 
-		History:     func(period time.Duration) history.Testimony { return p.testimony.get()(period) },
+		History:     p.history.recorder.Testimony,
 		Unreachable: p.unreachable,
 	})
 }

@@ -41,7 +41,7 @@ type followersPart struct {
 }
 
 func (p *followersPart) Start(ctx context.Context, r *runner) error {
-	own := p.store.own()
+	own := p.store.channels.Own()
 	own.Follower = p.newFollower(ctx, own)
 	r.Go(own.Follower.Run, p.heartbeat)
 	return nil
@@ -63,7 +63,6 @@ func (p *followersPart) newFollower(ctx context.Context, c *peers.Channel) *clus
 		Restored: func() { p.prune.storeRestored(ctx, c) },
 	}
 	if c.Local {
-		listed := sync.OnceFunc(func() { close(p.store.listed) })
 		// Only for the local cluster: an exporter also prunes a peer's state from
 		// Kubernetes, which the maps do not show.
 		cfg.Fresh = p.datapath.origin.Empty
@@ -72,12 +71,12 @@ func (p *followersPart) newFollower(ctx context.Context, c *peers.Channel) *clus
 				p.log.Error("failed to restore the gateway rows; the proxies get no updates until etcd returns",
 					"error", err)
 			}
-			listed()
+			p.store.channels.SetOwnListed()
 			p.prune.storeRestored(ctx, c)
 		}
 		cfg.Applied = func(batch kvstore.Batch) {
 			p.identities.allocator.Observe(batch)
-			listed()
+			p.store.channels.SetOwnListed()
 		}
 		cfg.Changed = func() {
 			p.transit.client.Kick()
@@ -93,7 +92,7 @@ func (p *followersPart) newFollower(ctx context.Context, c *peers.Channel) *clus
 
 // heartbeat writes the cluster's heartbeat to etcd when it is this node's turn.
 func (p *followersPart) heartbeat(ctx context.Context) error {
-	own := p.store.own()
+	own := p.store.channels.Own()
 	return clustermesh.BeatInTurn(ctx, own.Store, p.cfg.Node.Name, p.clock.Now, func() time.Duration {
 		state := own.Follower.State()
 		if state.Info == nil || state.Restored {
@@ -106,7 +105,7 @@ func (p *followersPart) heartbeat(ctx context.Context) error {
 // ownRangesChanged passes the pod ranges in the cluster's etcd to the source of
 // this node's entries.
 func (p *followersPart) ownRangesChanged(ctx context.Context) {
-	if info := p.store.own().Follower.State().Info; info != nil && info.ByAddress() && p.cfg.Cluster.RouteByAddress {
+	if info := p.store.channels.Own().Follower.State().Info; info != nil && info.ByAddress() && p.cfg.Cluster.RouteByAddress {
 		p.node.own.SetRanges(ctx, info.PodCIDRs)
 	}
 }

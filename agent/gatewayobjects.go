@@ -50,7 +50,7 @@ func (p *gatewayObjectsPart) Start(_ context.Context, r *runner) error {
 // ready reports whether enough Services are known to translate the objects. It must not
 // wait for their frontends: a node without saved rows derives none until the translation.
 func (p *gatewayObjectsPart) ready() bool {
-	return p.knowsServices() && (p.store.allPeers(p.store.channels.IsApplied) || time.Since(p.started) > peerSyncWait)
+	return p.knowsServices() && (p.store.channels.PeersApplied() || time.Since(p.started) > peerSyncWait)
 }
 
 func (p *gatewayObjectsPart) problems() problem.List {
@@ -71,7 +71,7 @@ func (p *gatewayObjectsPart) untranslated() problem.List {
 // knowsServices reports whether the tables have the cluster's Services. After a loss of
 // etcd, the last known ones do: it counts as synced only half a minute later.
 func (p *gatewayObjectsPart) knowsServices() bool {
-	own := p.store.own()
+	own := p.store.channels.Own()
 	return p.store.channels.IsApplied(own.ID) && own.Follower.State().Standing().IsListed()
 }
 

@@ -9,9 +9,9 @@ import (
 	gatewaypath "causeway/agent/internal/gateway/path"
 	"causeway/agent/internal/pods"
 	"causeway/agent/internal/services"
-	"causeway/clustermesh/gossip"
 	"causeway/clustermesh/table"
 	"causeway/internal/l4"
+	"causeway/internal/wait"
 	"causeway/k8s/watch"
 	"causeway/lb/routing/served"
 	"causeway/observe/api"
@@ -19,7 +19,7 @@ import (
 )
 
 // gatewayPathPart directs Gateways' addresses to the gateway proxy, and announces
-// load balancer addresses.
+// load balancer addresses. gossipPart runs it, because gossip carries its election.
 type gatewayPathPart struct {
 	cfg         Config
 	log         *slog.Logger
@@ -32,11 +32,6 @@ type gatewayPathPart struct {
 	gatewayRows *gatewayRowsPart
 	kubernetes  *kubernetesPart
 
-	// election exchanges with the other nodes who is ready to announce addresses.
-	election callback[readinessExchange]
-	// proxyServes reports whether the gateway proxy accepts connections.
-	proxyServes callback[func() bool]
-
 	path  *gatewaypath.Path
 	rules *host.GatewayRules
 	// again is path.Again.
@@ -46,15 +41,7 @@ type gatewayPathPart struct {
 	excluded, cordoned atomic.Bool
 }
 
-// A readinessExchange tells other nodes of this node's readiness, and knows theirs.
-type readinessExchange interface {
-	SetReadiness(gossip.Readiness)
-	Readinesses() map[string]*gossip.Readiness
-}
-
 func (p *gatewayPathPart) Start(_ context.Context, r *runner) error {
-	r.require(&p.election, &p.proxyServes)
-
 	routes, err := host.NewVirtualIPs(p.routes.locals)
 	if err != nil {
 		return err
@@ -78,21 +65,18 @@ func (p *gatewayPathPart) Start(_ context.Context, r *runner) error {
 	p.path = gatewaypath.New(gatewaypath.Config{
 		Tables: p.tables, Node: p.node.info, Gateway: p.datapath.bpf.Gateway(), Log: p.log,
 		Routes: routes, Rules: p.rules, Solicited: solicited,
-		Synced:     func() bool { return p.store.channels.IsSynced(p.store.own().ID) },
+		Synced:     p.store.channels.OwnSynced(),
 		Complete:   p.gatewayRows.rows.Complete,
-		Restored:   func() bool { return p.gatewayRows.rows.Restored() && p.store.channels.IsUsable(p.store.own().ID) },
+		Restored:   func() bool { return p.gatewayRows.rows.Restored() && wait.IsClosed(p.store.channels.OwnUsable()) },
 		Guard:      services.Guard(p.cfg.Cluster.Name, p.tables, p.node.claims, p.store.channels.StoreAt),
 		SetSubnets: p.node.own.SetSubnets,
 		Reserved:   p.cfg.workloadAPIAddresses(p.node.info),
 		HostPorts:  p.hostPorts,
 
-		PeersSynced:  func() bool { return p.store.allPeers(p.store.channels.IsUsable) },
-		Serving:      func() bool { return p.proxyServes.get()() },
-		Excluded:     func() bool { return p.excluded.Load() || p.cordoned.Load() },
-		SetReadiness: func(r gossip.Readiness) { p.election.get().SetReadiness(r) },
-		Readinesses:  func() map[string]*gossip.Readiness { return p.election.get().Readinesses() },
-		WaitFile:     filepath.Join(p.cfg.StateDir, "peers-pending"),
-		Report:       report,
+		PeersSynced: p.store.channels.PeersUsable,
+		Excluded:    func() bool { return p.excluded.Load() || p.cordoned.Load() },
+		WaitFile:    filepath.Join(p.cfg.StateDir, "peers-pending"),
+		Report:      report,
 	})
 	p.again = p.path.Again
 	p.upkeep.checks.Add(routes.Keep)
@@ -101,7 +85,6 @@ func (p *gatewayPathPart) Start(_ context.Context, r *runner) error {
 	r.api.AddToStatus(func(s *api.Status) { s.Announcements = p.path.Announcements() })
 	r.reconcilers.OnPrune(p.path.Again)
 	r.problems.Register(p.path.Problems)
-	r.Go(p.path.Run)
 	return nil
 }
 

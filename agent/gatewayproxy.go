@@ -8,10 +8,12 @@ import (
 	"path/filepath"
 	"time"
 
+	"causeway/agent/internal/peers"
 	"causeway/agent/internal/proxy"
 	"causeway/clustermesh/table"
 	"causeway/internal/l4"
 	"causeway/internal/problem"
+	"causeway/internal/wait"
 )
 
 // gatewayProxyPart supervises and configures the gateway proxy.
@@ -32,7 +34,8 @@ type gatewayProxyPart struct {
 	flowCollector *flowCollectorPart
 	probes        *probesPart
 
-	proxies *proxy.Proxies
+	proxies  *proxy.Proxies
+	feedGate *feedGate
 }
 
 func (p *gatewayProxyPart) Start(_ context.Context, r *runner) error {
@@ -41,12 +44,12 @@ func (p *gatewayProxyPart) Start(_ context.Context, r *runner) error {
 		return err
 	}
 	cfg.Gateway, cfg.Dir, cfg.Agent = true, p.cfg.gatewayDir(), proxy.GatewayFeedSocket(p.cfg.gatewayDir())
-	cfg.Changed = p.gatewayPath.path.Again
+	cfg.Changed = p.gatewayPath.path.SetServing
 	cfg.Group = p.companions.gateway
 	if p.proxies, err = proxy.New(cfg, p.datapath.bpf.Gateway(), p.wanted, p.log); err != nil {
 		return err
 	}
-	p.gatewayPath.proxyServes.set(p.proxies.Serving)
+	p.feedGate = &feedGate{channels: p.store.channels}
 
 	r.problems.Register(func() problem.List {
 		if why := p.blocked(); why != "" {
@@ -125,12 +128,12 @@ func (p *gatewayProxyPart) serveFeed(ctx context.Context, r *runner) error {
 
 			// Without the Services, a new proxy is better than none, but it must not
 			// replace one that has them.
-			services := p.kubernetes.synced() || (!p.proxies.Serving() && time.Since(started) > peersGrace)
-			return services && p.gatewayRows.rows.Whole() && p.store.syncedFor(p.proxies, derived, started)
+			services := wait.IsClosed(p.kubernetes.synced) || (!p.proxies.Serving() && time.Since(started) > peers.PeersGrace)
+			return services && p.gatewayRows.rows.Whole() && p.feedGate.isOpen(p.proxies, derived, started)
 		},
 		// The restored rows have no certificates, so the proxy must keep its own.
 		Partial: func() bool {
-			return p.gatewayRows.rows.Restored() && p.kubernetes.synced() && p.store.synced(true, started)
+			return p.gatewayRows.rows.Restored() && wait.IsClosed(p.kubernetes.synced) && p.store.channels.AllUsable(started)
 		},
 	}
 	return feed.Serve(ctx, listener)

@@ -13,6 +13,7 @@ import (
 	"causeway/agent/internal/dnsfeed"
 	"causeway/clustermesh/table"
 	"causeway/internal/validate"
+	"causeway/internal/wait"
 	"causeway/lb/globaldns"
 	"causeway/lb/l7"
 	"causeway/observe/api"
@@ -51,11 +52,11 @@ func (p *globalDNSPart) Start(_ context.Context, r *runner) error {
 	cfg := dnsfeed.Config{
 		Cluster: p.cfg.Cluster.Name, Node: p.cfg.Node.Name, Tables: p.tables, Store: p.store.client, Dir: dir,
 		Zones: g.Zones, NameServerPeers: g.NameServerPeers, Listen: p.cfg.dnsListen(), Group: p.companions.dns,
-		Synced:      func() bool { return channels.IsUsable(p.store.own().ID) },
-		PeersSynced: func() bool { return p.store.allPeers(channels.IsUsable) },
+		Synced:      channels.OwnUsable(),
+		PeersSynced: channels.PeersUsable,
 		BackendsKnown: func() bool {
-			return channels.IsSynced(p.store.own().ID) && p.kubernetes.synced() &&
-				(p.store.allPeers(channels.IsUsable) || time.Since(started) > peerSyncWait)
+			return wait.IsClosed(channels.OwnSynced()) && wait.IsClosed(p.kubernetes.synced) &&
+				(channels.PeersUsable() || time.Since(started) > peerSyncWait)
 		},
 		BusyPorts: p.busyPorts, Log: p.log.With("from", "global-dns"),
 	}

@@ -44,8 +44,8 @@ type gossipPart struct {
 	probes      *probesPart
 
 	// exportSettled reports whether etcd has an entry that this node has gossiped as
-	// the cluster's exporter. exportPart sets it, and it is nil without Kubernetes.
-	exportSettled func(key string) bool
+	// the cluster's exporter.
+	exportSettled callback[func(key string) bool]
 
 	self     identity.NodeName
 	member   *gossip.Gossip
@@ -58,6 +58,8 @@ type gossipPart struct {
 }
 
 func (p *gossipPart) Start(_ context.Context, r *runner) (err error) {
+	r.require(&p.exportSettled)
+
 	p.self = p.node.info.NodeName()
 	tables := liveness.Tables{DB: p.tables.DB, Liveness: p.tables.Liveness, Reaches: p.tables.Reaches}
 	p.liveness = liveness.NewWriter(tables, p.self)
@@ -82,13 +84,13 @@ func (p *gossipPart) Start(_ context.Context, r *runner) (err error) {
 	if err != nil {
 		return err
 	}
-	p.gatewayPath.election.set(p.member)
 
 	p.member.SetZone(p.cfg.Node.Zone)
 	if secret, err := os.ReadFile(p.sealSecretFile()); err == nil { // otherwise etcd delivers it
 		p.member.SetSealSecret(secret)
 	}
 	r.Go(p.member.Run, p.follow)
+	r.Go(func(ctx context.Context) error { return p.gatewayPath.path.Run(ctx, p.member) })
 	return nil
 }
 
@@ -201,7 +203,7 @@ func (p *gossipPart) deliver(e gossip.Entry) {
 
 func (p *gossipPart) settled(e gossip.Entry) bool {
 	if key := kvstore.Prefix + e.Key; e.Node == p.self && lb.OfClusterKey(key) {
-		return p.exportSettled == nil || p.exportSettled(key)
+		return p.exportSettled.get()(key)
 	}
 	if e.Node == p.self {
 		row, _, ok := p.tables.Publications.Get(p.tables.DB.ReadTxn(),

@@ -16,6 +16,7 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/internal/cilium"
 	"causeway/internal/problem"
+	"causeway/internal/wait"
 	"causeway/k8s/watch"
 	"causeway/observe/api"
 )
@@ -108,7 +109,7 @@ func (p *handoverPart) stage() string {
 }
 
 func (p *handoverPart) serveReport(w http.ResponseWriter, _ *http.Request) {
-	if !p.kubernetes.synced() {
+	if !wait.IsClosed(p.kubernetes.synced) {
 		api.Answer(w, nil, api.Unavailable("the agent has not listed the Services yet"))
 		return
 	}
@@ -123,7 +124,7 @@ func (p *handoverPart) problems() problem.List {
 		return problem.List{problem.New(problem.PodNetwork,
 			"the migration stays at stage %s: %v", state.Stage(), err)}
 	}
-	if state.Finished || !p.kubernetes.synced() {
+	if state.Finished || !wait.IsClosed(p.kubernetes.synced) {
 		return nil
 	}
 	return slices.Concat(p.missingMesh(), handover.UnreachablePeers(p.tables),

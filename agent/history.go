@@ -13,56 +13,40 @@ import (
 	"causeway/agent/internal/wallclock"
 	"causeway/clustermesh/table"
 	"causeway/identity"
-	"causeway/internal/wait"
 	"causeway/k8s/servicerow"
 	"causeway/k8s/watch"
 	"causeway/lb"
 	"causeway/observe/api"
 )
 
-// historyPart records what changes in the mesh, and tells Kubernetes about failovers.
+// historyPart holds what has changed in the mesh, and tells Kubernetes about failovers.
 type historyPart struct {
 	noClose
 	cfg        Config
 	log        *slog.Logger
 	clock      wallclock.Clock
 	tables     *table.Tables
-	store      *storePart
 	services   *servicesPart
-	flows      *flowsPart
 	kubernetes *kubernetesPart
-	l7Proxy    *l7ProxyPart
 
 	recorder *history.Recorder
 }
 
 func (p *historyPart) Start(_ context.Context, r *runner) error {
-	proxies := p.l7Proxy.view
 	cfg := history.Config{
 		Tables: p.tables, Self: identity.NodeName{Cluster: p.cfg.Cluster.Name, Node: p.cfg.Node.Name},
-		File: filepath.Join(p.cfg.StateDir, "history.json"), View: p.services.balancer.View,
-		Proxied: proxiedPorts(proxies), Now: p.clock.Now, Log: p.log,
-		ProxyFailing: func() bool { return len(proxies.Failovers()) > 0 },
+		File: filepath.Join(p.cfg.StateDir, "history.json"), View: p.services.balancer.View, Now: p.clock.Now, Log: p.log,
 	}
 	if p.kubernetes.source != nil {
 		cfg.Announce = p.announce
 	}
 	p.recorder = history.New(cfg)
-	p.flows.testimony.set(p.recorder.Testimony)
 
 	r.api.AddToStatus(p.addTroubledServices)
 	r.api.AddReadings(func(readings *sections.Readings) error {
 		readings.Troubled = p.recorder.Services()
 		readings.Failovers = p.recorder.Failovers()
 		return nil
-	})
-	r.Go(func(ctx context.Context) error {
-		for started := time.Now(); !p.store.synced(true, started); {
-			if !wait.Sleep(ctx, 200*time.Millisecond) {
-				return nil
-			}
-		}
-		return p.recorder.Run(ctx)
 	})
 	return nil
 }
@@ -75,20 +59,6 @@ func (p *historyPart) addTroubledServices(s *api.Status) {
 	all := p.recorder.Services()
 	s.Services = all[:min(len(all), maxTroubledServices)]
 	s.MoreServices = len(all) - len(s.Services)
-}
-
-// proxiedPorts returns a function that asks the pods' proxy and the gateway's for their shares.
-func proxiedPorts(proxies *proxy.View) func() map[lb.PortKey]*api.Serving {
-	return func() map[lb.PortKey]*api.Serving {
-		all := map[lb.PortKey]*api.Serving{}
-		maps.Copy(all, proxies.Shares(true))
-		for port, serving := range proxies.Shares(false) {
-			if all[port] == nil || serving.Diverted() || len(serving.Failing) > 0 {
-				all[port] = serving
-			}
-		}
-		return all
-	}
 }
 
 // announce records a Service's event as a Kubernetes Event.
@@ -114,4 +84,39 @@ func (p *historyPart) announce(e api.Event) {
 	p.kubernetes.source.Occurrence(lb.ParseName(e.Service), watch.Occurrence{
 		Kind: kind, Reason: reason, Message: e.Describe(), At: e.At, ID: occurrence.Format(time.RFC3339Nano),
 	})
+}
+
+// recordingPart records new events, from the tables and from the proxies.
+type recordingPart struct {
+	noClose
+	store   *storePart
+	history *historyPart
+	l7Proxy *l7ProxyPart
+}
+
+func (p *recordingPart) Start(_ context.Context, r *runner) error {
+	view := p.l7Proxy.view
+	proxies := history.Proxies{Shares: proxiedPorts(view), Failing: func() bool { return len(view.Failovers()) > 0 }}
+
+	r.Go(func(ctx context.Context) error {
+		if !p.store.channels.AwaitUsable(ctx, time.Now()) {
+			return nil
+		}
+		return p.history.recorder.Run(ctx, proxies)
+	})
+	return nil
+}
+
+// proxiedPorts returns a function that asks the pods' proxy and the gateway's for their shares.
+func proxiedPorts(proxies *proxy.View) func() map[lb.PortKey]*api.Serving {
+	return func() map[lb.PortKey]*api.Serving {
+		all := map[lb.PortKey]*api.Serving{}
+		maps.Copy(all, proxies.Shares(true))
+		for port, serving := range proxies.Shares(false) {
+			if all[port] == nil || serving.Diverted() || len(serving.Failing) > 0 {
+				all[port] = serving
+			}
+		}
+		return all
+	}
 }

@@ -10,6 +10,7 @@ import (
 
 	"causeway/agent/host/hostdns"
 	"causeway/clustermesh/table"
+	"causeway/internal/wait"
 	"causeway/lb/l7"
 )
 
@@ -40,14 +41,14 @@ func (p *hostDNSPart) Start(ctx context.Context, r *runner) error {
 		return nil
 	}
 	started := time.Now()
-	usable := p.store.channels.IsUsable
+	channels := p.store.channels
 	cfg := hostdns.Config{
 		Node: p.node.info, Domain: p.cfg.HostDNS.domain(), Manual: p.cfg.HostDNS.Manual,
 		Tables: p.tables, View: p.services.balancer.View, Dir: dir, Group: p.companions.hostDNS, Log: p.log,
 		Ready: func() bool {
-			return usable(p.store.own().ID) && (p.store.allPeers(usable) || time.Since(started) > peerSyncWait)
+			return wait.IsClosed(channels.OwnUsable()) && (channels.PeersUsable() || time.Since(started) > peerSyncWait)
 		},
-		Complete: func() bool { return p.store.allPeers(usable) },
+		Complete: channels.PeersUsable,
 	}
 	if cfg.Program, err = os.Executable(); err != nil {
 		return fmt.Errorf("locate this binary to run the DNS server: %w", err)

@@ -4,7 +4,6 @@ import (
 	"context"
 	"log/slog"
 	"path/filepath"
-	"time"
 
 	"causeway/agent/internal/hostservices"
 	"causeway/agent/internal/problems"
@@ -26,10 +25,10 @@ type hostServicesPart struct {
 func (p *hostServicesPart) Start(_ context.Context, r *runner) error {
 	manager, err := hostservices.New(hostservices.Config{
 		Node: p.node.info, Tables: p.tables, Pods: p.pods.manager, Services: p.services.declarer, Log: p.log,
-		Synced:      func() bool { return p.store.synced(false, time.Time{}) },
+		Synced:      p.store.channels.Own().IsRead,
 		Connected:   func() bool { return p.store.client.Status().Connected },
-		Held:        func() bool { return p.store.own().Follower.State().Held > 0 },
-		PeersSynced: func() bool { return p.store.allPeers(p.store.channels.IsSynced) },
+		Held:        func() bool { return p.store.channels.Own().Follower.State().Held > 0 },
+		PeersSynced: p.store.channels.PeersSynced,
 		File:        filepath.Join(p.cfg.StateDir, "host-services.json"),
 	})
 	if err != nil {

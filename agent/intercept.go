@@ -79,7 +79,7 @@ func (p *interceptPart) Start(_ context.Context, r *runner) (err error) {
 	cfg := intercept.Config{
 		Tables: p.tables, Kernel: p.datapath.bpf.Interceptor(), Self: p.node.info, Declared: p.cfg.Cluster.PodCIDRs,
 		Announced: func() []netip.Prefix { return p.node.claims.Self().PodCIDRs },
-		Complete:  func() bool { return p.store.channels.IsUsable(p.store.own().ID) },
+		Complete:  p.store.channels.OwnUsable(),
 	}
 	if source := p.kubernetes.source; source != nil {
 		cfg.ListNodes = source.NodeNames

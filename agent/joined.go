@@ -24,7 +24,7 @@ func (p *joinedPart) Start(_ context.Context, r *runner) error {
 }
 
 func (p *joinedPart) withoutPeers() problem.List {
-	if !p.store.own().Follower.State().Synced || p.tables.Peers.NumObjects(p.tables.DB.ReadTxn()) > 0 {
+	if !p.store.channels.Own().Follower.State().Synced || p.tables.Peers.NumObjects(p.tables.DB.ReadTxn()) > 0 {
 		return nil
 	}
 	return problem.List{problem.New(problem.Peer, "the group %s is connected with no cluster", p.cfg.Cluster.Name).

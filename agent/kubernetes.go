@@ -26,6 +26,8 @@ type kubernetesPart struct {
 
 	// source is nil if Services are declared through the local API.
 	source *watch.Source
+	// synced is closed once the API server's Services, if any, are known.
+	synced <-chan struct{}
 	// redirects is closed once the local redirects are known. It is nil if they are not ours.
 	redirects <-chan struct{}
 }
@@ -34,6 +36,9 @@ func (p *kubernetesPart) Start(_ context.Context, r *runner) (err error) {
 	r.api.AddToStatus(func(s *api.Status) { s.Kubernetes = kubernetesStatus(p.source) })
 	k := p.cfg.Kubernetes
 	if !k.Enabled() {
+		nothingToList := make(chan struct{})
+		close(nothingToList)
+		p.synced = nothingToList
 		return nil
 	}
 	p.source, err = watch.Connect(k8s.Config{
@@ -46,6 +51,8 @@ func (p *kubernetesPart) Start(_ context.Context, r *runner) (err error) {
 	if err != nil {
 		return err
 	}
+
+	p.synced = p.source.Synced()
 	if !p.cilium.primary {
 		p.redirects = p.source.OnLocalRedirects(p.services.balancer.SetLocalRedirects)
 	}
@@ -58,19 +65,6 @@ func (p *kubernetesPart) problems() problem.List {
 		return nil
 	}
 	return p.source.Problems()
-}
-
-// synced reports whether the API server's Services, if any, are known.
-func (p *kubernetesPart) synced() bool {
-	if p.source == nil {
-		return true
-	}
-	select {
-	case <-p.source.Synced():
-		return true
-	default:
-		return false
-	}
 }
 
 // kubernetesStatus is nil without Kubernetes.

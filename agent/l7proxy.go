@@ -30,7 +30,6 @@ type l7ProxyPart struct {
 	cfg           Config
 	log           *slog.Logger
 	tables        *table.Tables
-	store         *storePart
 	companions    *companionsPart
 	datapath      *datapathPart
 	node          *nodePart
@@ -58,7 +57,6 @@ func (p *l7ProxyPart) Start(_ context.Context, r *runner) error {
 	if p.proxies, err = proxy.New(cfg, p.datapath.bpf.Proxy(), p.wanted, p.log); err != nil {
 		return errors.Join(err, p.Close())
 	}
-	p.policies.awaitProxy.set(p.proxies.Await)
 
 	r.ReportResources(proxyResources(p.proxies, p.tables))
 	r.bundleLog("proxy-log.txt", p.proxies.LogFile())
@@ -69,6 +67,7 @@ func (p *l7ProxyPart) Start(_ context.Context, r *runner) error {
 	bpf := p.datapath.bpf
 	drain := p.services.balancer.DrainProxiedPorts(bpf.Frontends().L7Addresses(), bpf.Proxy().InUse)
 	r.Go(p.proxies.Run, infallible(drain))
+	r.Go(func(ctx context.Context) error { return p.policies.enforcer.Run(ctx, p.proxies.Await) })
 	return nil
 }
 
@@ -187,7 +186,7 @@ func (p *l7ProxyPart) feed(started time.Time) *proxy.Feed {
 		Tables: p.tables, Self: self, RTTs: p.probes.roundTrips, Derived: p.services.balancer.After,
 		Readers: &p.proxies.Readers,
 		Ready: func(derived bool) bool {
-			return p.store.syncedFor(p.proxies, derived, started) &&
+			return p.gatewayProxy.feedGate.isOpen(p.proxies, derived, started) &&
 				p.policies.enforcer.Whole() && p.gatewayRows.rows.Usable()
 		},
 	}

@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -77,12 +78,12 @@ func (p *peeringPart) Start(_ context.Context, r *runner) (err error) {
 	}
 
 	p.serve(p.config(address, node), r)
-	p.encryption.prove.set(p.service.ProveAddress)
 	p.flows.transport.set(p.service)
 	p.policies.ask.set(p.service.AskPolicy)
 
 	r.problems.Register(p.service.Keys.Problems)
 	r.Go(func(ctx context.Context) error { return p.keyring.syncer.RepairPeers(ctx, p.service.Keys.Repair) })
+	r.Go(func(ctx context.Context) error { return p.encryption.proofs.Run(ctx, p.proveAddress) })
 	r.ReportResources(p.aliasUsage)
 	r.Go(infallible(p.datapath.reached.Run))
 	return nil
@@ -134,6 +135,16 @@ func (p *peeringPart) config(address netip.AddrPort, node *peering.NodeConfig) p
 		},
 		Node: node, Now: p.clock.Now, Log: p.log.With("from", "peering"),
 	}
+}
+
+// proveAddress implements tunnels.Prover.
+func (p *peeringPart) proveAddress(ctx context.Context, n identity.Node) error {
+	channel := p.store.channels.Get(n.Cluster)
+	if channel == nil {
+		return fmt.Errorf("cluster %s is not connected", n.Cluster)
+	}
+	endpoint := netip.AddrPortFrom(n.Address, cmp.Or(n.PeeringPort, p.cfg.Peering.Port))
+	return p.service.ProveAddress(ctx, channel.Peer(), endpoint)
 }
 
 // endpoints returns this cluster's peering API endpoints: the configured

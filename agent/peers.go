@@ -111,10 +111,10 @@ type peerAPIPart struct {
 	store   *storePart
 	transit *transitPart
 	node    *nodePart
+	history *historyPart
 	gossip  *gossipPart
 	outages *outagesPart
 	peers   *peersPart
-	history *historyPart
 }
 
 func (p *peerAPIPart) Start(_ context.Context, r *runner) error {

@@ -24,7 +24,8 @@ import (
 	"causeway/observe/api"
 )
 
-// policiesPart enforces network policies.
+// policiesPart enforces network policies. l7ProxyPart runs its enforcer, because L7 rules
+// wait for the proxy.
 type policiesPart struct {
 	noClose
 	cfg         Config
@@ -43,14 +44,12 @@ type policiesPart struct {
 
 	// ask sends a query to a peer, through the service that also delivers the peers' queries.
 	ask callback[func(context.Context, records.Peer, []byte) ([]byte, error)]
-	// awaitProxy waits for the L7 proxy, which is configured from the policies.
-	awaitProxy callback[func()]
 
 	enforcer *policies.Policies
 }
 
 func (p *policiesPart) Start(ctx context.Context, r *runner) error {
-	r.require(&p.ask, &p.awaitProxy)
+	r.require(&p.ask)
 
 	cfg, err := p.config(ctx)
 	if err != nil {
@@ -70,7 +69,7 @@ func (p *policiesPart) config(ctx context.Context) (_ policies.Config, err error
 	meshPorts := []uint16{c.Gossip.Port, c.Gossip.MeshPort, c.Peering.Port, c.Transit.ClusterPort}
 	cfg := policies.Config{
 		Tables: p.tables, Node: p.node.info,
-		Store: p.store.client, Listed: p.store.listed, Mesh: p.store.channels,
+		Store: p.store.client, Listed: p.store.channels.OwnListed(), Mesh: p.store.channels,
 		File: filepath.Join(c.StateDir, "policies.json"), Log: p.log, Now: p.clock.Now, Cilium: p.cilium.primary,
 		Keys: p.inspection.keys, Secrets: p.inspection.secrets, Mode: c.Policy.mode(),
 		MeshPorts:      append(meshPorts, p.cilium.wireGuardPorts...),
@@ -80,7 +79,6 @@ func (p *policiesPart) config(ctx context.Context) (_ policies.Config, err error
 		SetPolicyFrontends: p.services.balancer.SetPolicyFrontends,
 		SharesCiliumPorts:  p.cilium.sharesPorts(),
 		Masquerades:        c.Masquerade.applies, Announcer: p.announcer, Ask: p.askPeer,
-		AwaitProxy:     func() { p.awaitProxy.get()() },
 		PublishDenials: func(denials identity.PodDenials) { p.node.own.SetPodDenials(ctx, denials) },
 	}
 	cfg.EncryptInCluster = func(needed bool) { p.node.encryptInCluster(ctx, forAuthentication, needed) }
@@ -104,7 +102,6 @@ func (p *policiesPart) enforce(cfg policies.Config, r *runner) (err error) {
 	r.api.AddToBundle(p.fillBundle)
 	r.problems.Register(p.enforcer.Problems)
 	r.reconcilers.OnPrune(p.enforcer.Settle)
-	r.Go(p.enforcer.Run)
 	return nil
 }
 

@@ -35,7 +35,7 @@ func (p *realIPsPart) Start(_ context.Context, r *runner) (err error) {
 			return errors.Join(p.routes.kernel.SetPod(owner, ip, routed), p.datapath.bpf.Addresses().Hold(owner, ip, routed))
 		},
 		Suspended: p.handover.unfinished,
-		Complete:  func() bool { return p.store.allPeers(p.store.channels.IsUsable) },
+		Complete:  p.store.channels.PeersUsable,
 		Inherited: p.routes.inheritedPods, Synced: p.store.channels.IsSynced,
 	}
 	p.routes.inheritedPods = nil

@@ -93,7 +93,7 @@ func (p *reconcilersPart) addTargets(r *runner, write reconcile.Target[lb.Target
 	self := p.node.info.NodeName()
 	ordered := reconcile.Chain[lb.Target]{vacate.AddressesFirst{Guard: p.vacate.guard, Programmed: kernel.Has}, write}
 	addReconciler(p, r, "targets", t.Targets, ordered, func(c *reconcile.Reconciler[lb.Target]) {
-		p.vacate.targets = c
+		p.vacate.targets.set(c)
 		c.NeedsPrune = kernel.HasInherited
 		c.Urgent = func(read statedb.ReadTxn) []*table.Row[lb.Target] {
 			// A quarantine must wait for the targets that take over.

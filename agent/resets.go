@@ -45,7 +45,9 @@ func (p *resetsPart) Start(ctx context.Context, r *runner) error {
 	started := time.Now()
 	failbacks := resets.NewFailbacks(resets.FailbackConfig{
 		Tables: p.tables, Cluster: p.cfg.Cluster.Name, Log: p.log,
-		Synced: func(cluster string) bool { return p.store.synced(true, started) && p.store.channels.Settled(cluster) },
+		Synced: func(cluster string) bool {
+			return p.store.channels.AllUsable(started) && p.store.channels.Settled(cluster)
+		},
 		Verify: p.pathCheck.checker.Verify, Selects: bpf.Frontends().Selects, Reset: bpf.ResetActive,
 		Proxies: []resets.ProxyFailback{l7.FailBack, gateway.FailBack},
 	})

@@ -32,7 +32,7 @@ func (p *restrictionsPart) Start(_ context.Context, r *runner) (err error) {
 	}
 	keeper := restricted.New(restricted.Config{
 		Tables: p.tables, Cluster: p.cfg.Cluster.Name, Log: p.log,
-		Complete: func() bool { return p.store.channels.IsUsable(p.store.own().ID) },
+		Complete: p.store.channels.OwnUsable(),
 		SetRules: p.rules.Set, Reset: p.datapath.bpf.ResetUnproxied,
 		ProxyOutage: p.l7Proxy.proxies.Outage, Cilium: p.cilium.primary,
 		Publish: p.node.own.SetBypasses,

@@ -26,7 +26,7 @@ func (p *retractPart) Start(_ context.Context, r *runner) error {
 	cfg := retract.Config{
 		Tables: p.tables, File: filepath.Join(p.cfg.StateDir, "backends.json"), Log: p.log,
 		Rebooted: p.datapath.origin.Empty,
-		Synced:   func() bool { return p.store.channels.IsSynced(p.store.own().ID) },
+		Synced:   p.store.channels.OwnSynced(),
 		Withdraw: func(key string, value []byte) {
 			// The node's entry has this run's lowest version.
 			p.gossip.publishNews(clustermesh.News{Key: key, Version: p.node.info.Version, Withdrawn: true, Value: value})

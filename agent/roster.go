@@ -46,7 +46,7 @@ func (p *rosterPart) run(ctx context.Context) error {
 	}
 	p.roster.Run(ctx, func() {
 		p.peers.watches.Share(p.roster)
-		if small == p.roster.Small() || !p.store.own().Follower.State().Synced {
+		if small == p.roster.Small() || !p.store.channels.Own().Follower.State().Synced {
 			return
 		}
 		small = !small
@@ -60,7 +60,7 @@ func (p *rosterPart) run(ctx context.Context) error {
 func (p *rosterPart) awaitOwnListing(ctx context.Context) {
 	for started := time.Now(); ; {
 		select {
-		case <-p.store.listed:
+		case <-p.store.channels.OwnListed():
 			return
 		case <-ctx.Done():
 			return

@@ -35,12 +35,12 @@ func (p *scopesPart) Start(_ context.Context, r *runner) error {
 	cfg := exports.Config{
 		Tables: p.tables, Node: p.node.info, Kernel: p.datapath.bpf.Scopes(),
 		AgentPorts: p.cfg.peerPorts(), MayServe: p.mayServe,
-		Complete: func() bool { return channels.IsUsable(p.store.own().ID) }, Gone: channels.Gone,
+		Complete: channels.OwnUsable(), Gone: channels.Gone,
 	}
 	if p.kubernetes.source != nil {
 		cfg.HostPorts = p.chainedHostPorts
 		cfg.PodsChanged = p.kubernetes.source.PodsChanged
-		cfg.PortsComplete = p.hasListed
+		cfg.PortsComplete = []<-chan struct{}{p.kubernetes.synced, p.kubernetes.source.PodsListed()}
 	}
 	p.keeper = exports.New(cfg)
 
@@ -87,18 +87,6 @@ func (p *scopesPart) chainedHostPorts(attached []identity.Endpoint) (ports []exp
 		add(ep.Namespace, source.HostPortsOf(ep.Namespace, ep.Name, ep.UID))
 	}
 	return ports
-}
-
-// hasListed reports whether the cluster's Services and this node's pods are known.
-func (p *scopesPart) hasListed() bool {
-	for _, done := range []<-chan struct{}{p.kubernetes.source.Synced(), p.kubernetes.source.PodsListed()} {
-		select {
-		case <-done:
-		default:
-			return false
-		}
-	}
-	return true
 }
 
 // peerPorts returns the ports of a node that a scope does not close.

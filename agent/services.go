@@ -5,9 +5,11 @@ import (
 	"log/slog"
 	"net"
 
+	"causeway/agent/internal/peers"
 	"causeway/agent/internal/serviceapi"
 	"causeway/agent/internal/services"
 	"causeway/agent/internal/vacate"
+	"causeway/clustermesh"
 	"causeway/clustermesh/table"
 	"causeway/internal/cilium"
 	"causeway/lb"
@@ -73,7 +75,7 @@ func (p *servicesPart) awaitSources(ctx context.Context) error {
 	await := func(ctx context.Context) {
 		p.gatewayRows.rows.Await(ctx)
 		if p.cfg.Kubernetes.Enabled() {
-			p.awaitAddresses(ctx)
+			awaitAddresses(ctx, p.store.channels, p.node.own)
 		}
 	}
 	if !p.cfg.Kubernetes.Enabled() || p.cfg.Cluster.Chained {
@@ -91,12 +93,10 @@ func (p *servicesPart) awaitSources(ctx context.Context) error {
 }
 
 // awaitAddresses returns once the tables have this cluster's address entries, if they can be had.
-func (p *servicesPart) awaitAddresses(ctx context.Context) {
-	channels := p.store.channels
-	vacate.AwaitEntries(ctx, func() bool {
-		own := channels.Get(p.cfg.Cluster.Name)
-		return own == nil || channels.IsApplied(own.ID) || own.Follower.HasNoSource()
-	}, p.node.own.After)
+func awaitAddresses(ctx context.Context, channels *peers.Channels, own *clustermesh.Own) {
+	local := channels.Own()
+	loaded := func() bool { return channels.IsApplied(local.ID) || local.Follower.HasNoSource() }
+	vacate.AwaitEntries(ctx, loaded, own.After)
 }
 
 // protectL7 keeps kube-proxy and Cilium away from the connections to L7 Services. Beside

@@ -239,8 +239,9 @@ func (a *simAgent) startPolicies(ctx context.Context, r *runner) error {
 		return err
 	}
 	cfg.Maps = a.machine.kernel
-	cfg.AwaitProxy = func() {}
 	cfg.Announcer = nil
+
+	r.Go(func(ctx context.Context) error { return a.policies.enforcer.Run(ctx, func() {}) })
 	return a.policies.enforce(cfg, r)
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"causeway/clustermesh/table"
 	"causeway/identity"
+	"causeway/internal/wait"
 	"causeway/tunnel/transit"
 )
 
@@ -177,7 +178,7 @@ func (p *transitConfigPart) peersByTransit() (peers []transit.Peer) {
 // empty counts as synced only after a grace period, which matters only if there
 // is an earlier configuration to protect.
 func (p *transitConfigPart) knowsNodes() bool {
-	return p.store.channels.IsUsable(p.store.own().ID) || (!p.restored && p.store.own().Follower.State().Synced)
+	return wait.IsClosed(p.store.channels.OwnUsable()) || (!p.restored && p.store.channels.Own().Follower.State().Synced)
 }
 
 // derive returns the configuration, or nil if this node needs no process.

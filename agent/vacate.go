@@ -28,11 +28,12 @@ type vacatePart struct {
 	gatewayProxy *gatewayProxyPart
 	l7Proxy      *l7ProxyPart
 
+	// targets is the reconciler that flush waits for. It writes through the guard.
+	targets callback[*reconcile.Reconciler[lb.Target]]
+
 	guard   *vacate.Guard
 	proxies vacate.Proxies
 	fences  vacate.Fences
-	// targets is set by the part that creates it, before any task runs.
-	targets *reconcile.Reconciler[lb.Target]
 }
 
 func (p *vacatePart) Start(_ context.Context, r *runner) error {
@@ -43,6 +44,8 @@ func (p *vacatePart) Start(_ context.Context, r *runner) error {
 }
 
 func (p *vacatePart) protect(r *runner, addresses vacate.AddressMap, inherited vacate.Inherited) {
+	r.require(&p.targets)
+
 	p.guard = vacate.New(vacate.Config{
 		Tables: p.tables, Addresses: addresses, Inherited: inherited, Flush: p.flush, Log: p.log,
 		Proxies: p.proxies, Fences: p.fences, Derived: p.store.channels.IsUsable,
@@ -57,9 +60,9 @@ func (p *vacatePart) flush(ctx context.Context, prune bool) error {
 	}
 
 	if prune {
-		p.targets.Prune()
+		p.targets.get().Prune()
 	}
-	return p.targets.Flush(ctx)
+	return p.targets.get().Flush(ctx)
 }
 
 // allProxies implements vacate.Proxies.

@@ -102,17 +102,23 @@ func wire(cfg Config, log *slog.Logger, clock wallclock.Clock, tables *table.Tab
 		cfg: cfg, log: log, clock: clock, tables: tables, store: store, services: services,
 	})
 
-	// Buffer flow records, and export them.
-	flows := add(&parts, &flowsPart{cfg: cfg, tables: tables, store: store, node: node, localAPI: localAPI})
-	flowSinks := add(&parts, &flowSinksPart{cfg: cfg, log: log, flows: flows})
-	report(&parts, gatewayRows.problems)
-
-	// Prepare the watch of Kubernetes and the path of external clients. The API server
-	// need not be reachable yet.
+	// Prepare the watch of Kubernetes. The API server need not be reachable yet.
 	kubernetes := add(&parts, &kubernetesPart{
 		cfg: cfg, log: log, tables: tables, refusals: refusals, cilium: cilium, clusterID: clusterID,
 		services: services,
 	})
+
+	// Restore the history of events, buffer flow records, and export them.
+	history := add(&parts, &historyPart{
+		cfg: cfg, log: log, clock: clock, tables: tables, services: services, kubernetes: kubernetes,
+	})
+	flows := add(&parts, &flowsPart{
+		cfg: cfg, tables: tables, store: store, node: node, localAPI: localAPI, history: history,
+	})
+	flowSinks := add(&parts, &flowSinksPart{cfg: cfg, log: log, flows: flows})
+	report(&parts, gatewayRows.problems)
+
+	// Prepare the path of external clients.
 	gatewayPath := add(&parts, &gatewayPathPart{
 		cfg: cfg, log: log, tables: tables, store: store, datapath: datapath, routes: routes, upkeep: upkeep,
 		node: node, gatewayRows: gatewayRows, kubernetes: kubernetes,
@@ -204,7 +210,7 @@ func wire(cfg Config, log *slog.Logger, clock wallclock.Clock, tables *table.Tab
 		policies: policies, gatewayProxy: gatewayProxy,
 	})
 	l7Proxy := add(&parts, &l7ProxyPart{
-		cfg: cfg, log: log, tables: tables, store: store, companions: companions, datapath: datapath, node: node,
+		cfg: cfg, log: log, tables: tables, companions: companions, datapath: datapath, node: node,
 		gatewayRows: gatewayRows, services: services, inspection: inspection, policies: policies,
 		flowCollector: flowCollector, probes: probes, gatewayProxy: gatewayProxy,
 	})
@@ -287,17 +293,14 @@ func wire(cfg Config, log *slog.Logger, clock wallclock.Clock, tables *table.Tab
 	add(&parts, &effectiveConfigPart{
 		cfg: cfg, cilium: cilium, clusterID: clusterID, underlay: underlay, wireGuard: wireGuard, datapath: datapath,
 	})
-	history := add(&parts, &historyPart{
-		cfg: cfg, log: log, clock: clock, tables: tables, store: store, services: services, flows: flows,
-		kubernetes: kubernetes, l7Proxy: l7Proxy,
-	})
+	add(&parts, &recordingPart{store: store, history: history, l7Proxy: l7Proxy})
 	add(&parts, &serviceAPIPart{
 		tables: tables, datapath: datapath, node: node, services: services, export: export, outages: outages,
 		l7Proxy: l7Proxy, peers: peers,
 	})
 	add(&parts, &peerAPIPart{
-		clock: clock, tables: tables, store: store, transit: transit, node: node, gossip: gossip, outages: outages,
-		peers: peers, history: history,
+		clock: clock, tables: tables, store: store, transit: transit, node: node, history: history, gossip: gossip,
+		outages: outages, peers: peers,
 	})
 	add(&parts, &gossipAPIPart{tables: tables, gossip: gossip, outages: outages, peering: peering})
 	add(&parts, &kernelAPIPart{

@@ -29,8 +29,6 @@ type Drainer struct {
 	Store kvstore.Store
 	// File holds the newest entry, also of a drain that was undone.
 	File string
-	// Peers lists the peers.
-	Peers func() []api.Peer
 	// Now dates decisions. The default is time.Now.
 	Now func() time.Time
 	Log *slog.Logger
@@ -52,13 +50,22 @@ func (d *Drainer) current() (identity.Drain, <-chan struct{}) {
 	return identity.Drain{}, changed
 }
 
-// Handle registers the local API's handlers.
-func (d *Drainer) Handle(mux *http.ServeMux) {
-	for method, on := range map[string]bool{http.MethodPost: true, http.MethodDelete: false} {
-		mux.HandleFunc(method+" "+api.PathClusterDrain+"/{cluster}", func(w http.ResponseWriter, r *http.Request) {
+// Routes returns the function that registers the local API's handlers. Their responses
+// name those of peers that cannot learn of a change.
+func (d *Drainer) Routes(peers func() []api.Peer) func(*http.ServeMux) {
+	set := func(on bool) http.HandlerFunc {
+		return func(w http.ResponseWriter, r *http.Request) {
 			result, err := d.Set(r.Context(), r.PathValue("cluster"), on)
+			if err == nil {
+				result.UnreachablePeers = unreachable(peers())
+			}
 			api.Answer(w, result, err)
-		})
+		}
+	}
+
+	return func(mux *http.ServeMux) {
+		mux.Handle("POST "+api.PathClusterDrain+"/{cluster}", set(true))
+		mux.Handle("DELETE "+api.PathClusterDrain+"/{cluster}", set(false))
 	}
 }
 

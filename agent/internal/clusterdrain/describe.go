@@ -7,7 +7,7 @@ import (
 	"causeway/observe/api"
 )
 
-// describe returns which services and peers a drain affects.
+// describe returns which services a drain affects.
 func (d *Drainer) describe() *api.ClusterDrainResult {
 	result := &api.ClusterDrainResult{Cluster: d.Cluster}
 	t := d.Tables
@@ -32,14 +32,17 @@ func (d *Drainer) describe() *api.ClusterDrainResult {
 			result.Remaining = append(result.Remaining, name.String())
 		}
 	}
-	for _, peer := range d.Peers() {
-		switch {
-		case peer.State == "left":
-		case peer.State != "connected":
-			result.UnreachablePeers = append(result.UnreachablePeers, peer.Name)
+	return result
+}
+
+// unreachable returns the names of the peers that should be connected, and are not.
+func unreachable(peers []api.Peer) (names []string) {
+	for _, peer := range peers {
+		if peer.State != "left" && peer.State != "connected" {
+			names = append(names, peer.Name)
 		}
 	}
-	return result
+	return names
 }
 
 // servedHere reports whether a service has ready local backends, and whether

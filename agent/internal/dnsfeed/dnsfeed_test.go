@@ -47,9 +47,11 @@ func addresses(texts ...string) (all []netip.Addr) {
 
 func testConfig(t *testing.T) Config {
 	yes := func() bool { return true }
+	synced := make(chan struct{})
+	close(synced)
 	return Config{
 		Cluster: "east", Node: "node1", Tables: tabletest.New(t), Zones: []string{zone}, Dir: t.TempDir(),
-		Synced: yes, PeersSynced: yes, BackendsKnown: yes, Log: slog.New(slog.DiscardHandler),
+		Synced: synced, PeersSynced: yes, BackendsKnown: yes, Log: slog.New(slog.DiscardHandler),
 	}
 }
 
@@ -177,10 +179,15 @@ func TestRestart(t *testing.T) {
 	awaitAnswer(t, ask, "the first agent", shopHost, "192.0.2.2")
 	stop()
 
-	var synced atomic.Bool
+	synced := make(chan struct{})
 	var polls atomic.Int64
 	cfg = testConfig(t)
-	cfg.Dir, cfg.Synced = dir, func() bool { polls.Add(1); return synced.Load() }
+	cfg.Dir = dir
+	cfg.Synced = synced
+	cfg.PeersSynced = func() bool {
+		polls.Add(1)
+		return true
+	}
 	startFeed(t, cfg)
 	testenv.Eventually(t, "the second agent waits for etcd", func() bool { return polls.Load() > 2 })
 	if got := ask(shopHost); got != "192.0.2.2" {
@@ -190,7 +197,7 @@ func TestRestart(t *testing.T) {
 	tabletest.Put(t, tables, tables.Peers, table.Peer{Name: "west"})
 	tabletest.Put(t, tables, tables.Reaches, identity.Reach{Cluster: "west", State: identity.ReachUnknown})
 	tabletest.Put(t, tables, tables.DNSDocuments, offer("east", "192.0.2.1", shopHost), offer("west", "192.0.2.3", shopHost))
-	synced.Store(true)
+	close(synced)
 	awaitAnswer(t, ask, "the second agent", shopHost, "192.0.2.3")
 }
 

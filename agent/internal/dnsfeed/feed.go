@@ -33,9 +33,11 @@ type Config struct {
 	Cluster, Node string
 	Tables        *table.Tables
 	Store         kvstore.Store
-	// Synced reports whether the tables have the local cluster's rows, from etcd or
-	// from the last run. PeersSynced does the same for all peers.
-	Synced, PeersSynced func() bool
+	// Synced is closed once the tables have the local cluster's rows, from etcd or
+	// from the last run.
+	Synced <-chan struct{}
+	// PeersSynced reports whether the same holds for all peers.
+	PeersSynced func() bool
 	// BackendsKnown reports whether the tables have the current Services and their
 	// backends. On Kubernetes, the local ones do not come from etcd.
 	BackendsKnown func() bool
@@ -83,7 +85,7 @@ type Feed struct {
 	serversStale bool
 	view         globaldns.View
 
-	// syncedAt, which belongs to Supervise, is when cfg.Synced was first seen true.
+	// syncedAt, which belongs to Supervise, is when cfg.Synced was first seen closed.
 	syncedAt time.Time
 
 	mu    sync.Mutex

@@ -172,7 +172,7 @@ func Retire(ctx context.Context, cfg Config) {
 	StopServer(ctx, cfg.Dir)
 	// By then an earlier run's lease has expired, and any other agent has taken over.
 	for delay := 2 * leaseTTL; wait.Sleep(ctx, delay); delay = leaseTTL {
-		if !cfg.Synced() {
+		if !wait.IsClosed(cfg.Synced) {
 			continue
 		}
 		stored, err := cfg.Store.List(ctx, globaldns.DocumentsPrefix(cfg.Cluster))

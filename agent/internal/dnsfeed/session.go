@@ -98,7 +98,7 @@ func (f *Feed) readStatus(conn net.Conn, lines *bufio.Scanner) error {
 // awaitComplete returns once the records may be sent.
 func (f *Feed) awaitComplete(ctx context.Context) error {
 	for {
-		synced := f.cfg.Synced()
+		synced := wait.IsClosed(f.cfg.Synced)
 		peersSynced := f.cfg.PeersSynced()
 		resolved := make(chan struct{})
 		f.follow.After(ctx, func() { close(resolved) })

@@ -18,6 +18,7 @@ import (
 	"causeway/internal/l4"
 	"causeway/internal/problem"
 	"causeway/internal/scope"
+	"causeway/internal/wait"
 	"causeway/lb"
 )
 
@@ -45,10 +46,10 @@ type Config struct {
 	// then returns a channel that is closed when they, or the results of MayServe, may have changed otherwise.
 	HostPorts   func([]identity.Endpoint) []HostPort
 	PodsChanged func() <-chan struct{}
-	// PortsComplete, if set, replaces Complete for the node's open ports.
-	PortsComplete func() bool
-	// Complete reports whether the tables have all of this cluster's rows.
-	Complete func() bool
+	// PortsComplete, if set, replaces Complete for the node's open ports. All must be closed.
+	PortsComplete []<-chan struct{}
+	// Complete is closed once the tables have all of this cluster's rows.
+	Complete <-chan struct{}
 	// Gone reports whether a cluster is known not to be a peer.
 	Gone func(identity.ClusterID) bool
 }
@@ -70,9 +71,14 @@ func New(cfg Config) *ScopeWriter {
 		cfg.MayServe = namesPod
 	}
 	if cfg.PortsComplete == nil {
-		cfg.PortsComplete = cfg.Complete
+		cfg.PortsComplete = []<-chan struct{}{cfg.Complete}
 	}
 	return &ScopeWriter{cfg: cfg}
+}
+
+// knowsPorts reports whether all sources of open ports have been read.
+func (k *ScopeWriter) knowsPorts() bool {
+	return !slices.ContainsFunc(k.cfg.PortsComplete, func(done <-chan struct{}) bool { return !wait.IsClosed(done) })
 }
 
 // withAgentPorts adds those to exports.
@@ -170,8 +176,8 @@ func (k *ScopeWriter) follow(ctx context.Context) error {
 	needed := k.needs(t.DB.ReadTxn())
 
 	// These are read before the snapshot that they are used with, so they hold for that.
-	complete := k.cfg.Complete()
-	portsComplete := k.cfg.PortsComplete()
+	complete := wait.IsClosed(k.cfg.Complete)
+	portsComplete := k.knowsPorts()
 	var due time.Time
 	return table.NewFollow(t, k.inputs(v, needed)...).Run(ctx, func(read statedb.ReadTxn) (time.Time, error) {
 		if !v.changed && time.Now().Before(due) {
@@ -190,7 +196,8 @@ func (k *ScopeWriter) follow(ctx context.Context) error {
 		if !finished || (needed.pods && !complete) || (needed.ports && !portsComplete) {
 			due = time.Now().Add(retryDelay)
 		}
-		complete, portsComplete = k.cfg.Complete(), k.cfg.PortsComplete()
+		complete = wait.IsClosed(k.cfg.Complete)
+		portsComplete = k.knowsPorts()
 		return due, nil
 	})
 }

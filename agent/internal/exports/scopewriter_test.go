@@ -112,7 +112,7 @@ func TestKeeperFollowsScopesAndRows(t *testing.T) {
 	kernel := &fakeKernel{exports: map[identity.ClusterID]datapath.Exports{}}
 	node := identity.Node{Cluster: "east", Name: "node1", Address: netip.MustParseAddr("172.29.1.11")}
 	keeper := New(Config{
-		Tables: tables, Node: node, Kernel: kernel, Complete: func() bool { return true },
+		Tables: tables, Node: node, Kernel: kernel, Complete: closedChannel(),
 		Gone: func(identity.ClusterID) bool { return false },
 	})
 	await := func(what string, want datapath.Exports) {
@@ -168,7 +168,7 @@ func TestKeeperOpensOnlyWhatTheMeshServes(t *testing.T) {
 	kernel := &fakeKernel{exports: map[identity.ClusterID]datapath.Exports{}}
 	node := identity.Node{Cluster: "east", Name: "node1", Address: netip.MustParseAddr("172.29.1.11"), Chained: true}
 	keeper := New(Config{
-		Tables: tables, Node: node, Kernel: kernel, AgentPorts: []uint16{7956}, Complete: func() bool { return true },
+		Tables: tables, Node: node, Kernel: kernel, AgentPorts: []uint16{7956}, Complete: closedChannel(),
 		Gone: func(identity.ClusterID) bool { return false },
 		HostPorts: func(attached []identity.Endpoint) []HostPort {
 			ports := []HostPort{
@@ -220,4 +220,11 @@ func TestKeeperOpensOnlyWhatTheMeshServes(t *testing.T) {
 
 	put(t, tables, tables.Endpoints, identity.Endpoint{Namespace: "shop", Name: "starting"})
 	await("a host port is open once its pod has a sandbox", 80, 443, 30000)
+}
+
+// closedChannel stands for a condition that holds from the start.
+func closedChannel() <-chan struct{} {
+	c := make(chan struct{})
+	close(c)
+	return c
 }

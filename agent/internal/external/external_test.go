@@ -96,7 +96,7 @@ func newCluster(t *testing.T, nodes int, allowed string) *fakeCluster {
 		}
 		write(n.Tables, n.Tables.Services, lb.Service{Cluster: "east", Name: db, Shared: true, ExternalIPs: []netip.Addr{ip("10.0.0.201")}}, false)
 		k := NewSupervisor(Config{
-			Directory: n.Directory, Pods: n, Complete: func() bool { return true }, Log: slog.New(slog.DiscardHandler),
+			Directory: n.Directory, Pods: n, Complete: closedChannel(), Log: slog.New(slog.DiscardHandler),
 			HostPod: hostPod, Probe: n.probe,
 			Connections: func(identity.Endpoint) (open int, _ error) {
 				c.locked(func() { open = n.connections })
@@ -265,4 +265,11 @@ func TestOneNamespaceCannotFillANode(t *testing.T) {
 			t.Errorf("%d forwarders, want %d", got, maxPerNamespace)
 		}
 	})
+}
+
+// closedChannel stands for a condition that holds from the start.
+func closedChannel() <-chan struct{} {
+	c := make(chan struct{})
+	close(c)
+	return c
 }

@@ -15,7 +15,6 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/identity"
 	"causeway/internal/problem"
-	"causeway/internal/wait"
 	"causeway/lb"
 )
 
@@ -48,8 +47,8 @@ type Config struct {
 	Pods      Pods
 	// HostPod is used only with Kubernetes.
 	HostPod hostPodFunc
-	// Complete reports whether the tables have all of this cluster's rows.
-	Complete func() bool
+	// Complete is closed once the tables have all of this cluster's rows.
+	Complete <-chan struct{}
 	// Probe and Connections are tunnel.ProbeAsForwarder and tunnel.ForwardedConnections.
 	Probe       func(context.Context, identity.Endpoint, netip.AddrPort) error
 	Connections func(identity.Endpoint) (int, error)
@@ -96,11 +95,12 @@ func (k *Supervisor) Run(ctx context.Context) error {
 			k.remove(ctx, name)
 		}
 	}
-	for !k.cfg.Complete() {
-		if !wait.Sleep(ctx, 100*time.Millisecond) {
-			return nil
-		}
+	select {
+	case <-k.cfg.Complete:
+	case <-ctx.Done():
+		return nil
 	}
+
 	t := k.dir.Tables
 	self := k.dir.Cluster.Name
 	moved := true

@@ -40,15 +40,19 @@ type Config struct {
 	// File keeps the history across restarts.
 	File string
 	View func(statedb.ReadTxn, lb.Name) lb.ServiceView
-	// Proxied returns how the node's proxies divide each port's requests.
-	Proxied func() map[lb.PortKey]*api.Serving
-	// ProxyFailing reports cheaply whether a proxy finds a cluster failing its requests.
-	ProxyFailing func() bool
 	// Announce receives the events of Services that this node is to tell Kubernetes about.
 	// It may be nil.
 	Announce func(api.Event)
 	Now      func() time.Time
 	Log      *slog.Logger
+}
+
+// Proxies reports on the node's proxies.
+type Proxies struct {
+	// Shares returns how they divide each port's requests.
+	Shares func() map[lb.PortKey]*api.Serving
+	// Failing reports cheaply whether one finds a cluster failing its requests.
+	Failing func() bool
 }
 
 // Recorder keeps a node's history. It is safe for concurrent use.
@@ -57,6 +61,7 @@ type Recorder struct {
 	unsaved chan struct{}
 
 	// These belong to Run.
+	proxies   Proxies
 	dirty     map[lb.Name]struct{}
 	meshDirty bool
 	// lostPeers has the peers that this node cannot reach through the tunnel.
@@ -86,7 +91,9 @@ func New(cfg Config) *Recorder {
 
 // Run records changes until ctx is done. Call it once the tables have the clusters' state, or
 // what is still missing counts as lost.
-func (r *Recorder) Run(ctx context.Context) error {
+func (r *Recorder) Run(ctx context.Context, proxies Proxies) error {
+	r.proxies = proxies
+
 	var saver sync.WaitGroup
 	defer saver.Wait()
 	ctx, stop := context.WithCancel(ctx)

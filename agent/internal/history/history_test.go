@@ -103,18 +103,6 @@ func (b *bed) start(node string) *agent {
 	r := New(Config{
 		Tables: b.tables, Self: identity.NodeName{Cluster: "east", Node: node}, File: filepath.Join(b.dir, node),
 		View: b.deriver.View, Now: time.Now, Log: slog.New(slog.DiscardHandler),
-		Proxied: func() map[lb.PortKey]*api.Serving {
-			b.mu.Lock()
-			defer b.mu.Unlock()
-			reports := map[lb.PortKey]*api.Serving{}
-			maps.Copy(reports, b.proxied)
-			return reports
-		},
-		ProxyFailing: func() bool {
-			b.mu.Lock()
-			defer b.mu.Unlock()
-			return len(b.proxied) > 0
-		},
 		Announce: func(e api.Event) {
 			b.mu.Lock()
 			defer b.mu.Unlock()
@@ -122,9 +110,24 @@ func (b *bed) start(node string) *agent {
 		},
 	})
 
+	proxies := Proxies{
+		Shares: func() map[lb.PortKey]*api.Serving {
+			b.mu.Lock()
+			defer b.mu.Unlock()
+			reports := map[lb.PortKey]*api.Serving{}
+			maps.Copy(reports, b.proxied)
+			return reports
+		},
+		Failing: func() bool {
+			b.mu.Lock()
+			defer b.mu.Unlock()
+			return len(b.proxied) > 0
+		},
+	}
+
 	ctx, cancel := context.WithCancel(b.Context())
 	done := make(chan error, 1)
-	go func() { done <- r.Run(ctx) }()
+	go func() { done <- r.Run(ctx, proxies) }()
 	stop := sync.OnceFunc(func() {
 		cancel()
 		if err := <-done; err != nil {

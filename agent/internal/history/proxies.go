@@ -23,7 +23,7 @@ func (r *Recorder) proxiesDue() bool {
 	if age < proxyInterval || age >= idleProxyInterval {
 		return age >= proxyInterval
 	}
-	return r.cfg.ProxyFailing() || slices.ContainsFunc(r.Services(), func(e api.Event) bool { return e.ByProxy })
+	return r.proxies.Failing() || slices.ContainsFunc(r.Services(), func(e api.Event) bool { return e.ByProxy })
 }
 
 // applyProxy takes out the clusters that the proxy avoids although their pods are ready.
@@ -50,7 +50,7 @@ func (f *serviceFacts) applyProxy(to []string) {
 // pollProxies keeps the reports in which a proxy has failed over, and marks the Services
 // whose reports have changed.
 func (r *Recorder) pollProxies() {
-	reports := r.cfg.Proxied()
+	reports := r.proxies.Shares()
 	maps.DeleteFunc(reports, func(_ lb.PortKey, s *api.Serving) bool {
 		return s.Code != lb.CodeFailover && len(s.Failing) == 0
 	})

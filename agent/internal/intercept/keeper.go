@@ -52,8 +52,8 @@ type Config struct {
 	// Declared are the configured pod CIDRs, which hold only pods. Announced returns those in use.
 	Declared  []netip.Prefix
 	Announced func() []netip.Prefix
-	// Complete reports whether the tables have the whole cluster.
-	Complete func() bool
+	// Complete is closed once the tables have the whole cluster.
+	Complete <-chan struct{}
 	// ListNodes returns the names of the Kubernetes Nodes. It may be nil.
 	ListNodes func(context.Context) ([]string, error)
 }
@@ -181,7 +181,7 @@ func (k *Keeper) addressChanged(_ statedb.ReadTxn, a identity.Address, gone bool
 
 func (k *Keeper) step(statedb.ReadTxn) (again time.Time, _ error) {
 	now := time.Now()
-	if !k.cfg.Complete() {
+	if !wait.IsClosed(k.cfg.Complete) {
 		return now.Add(startInterval), nil
 	}
 	read := k.cfg.Tables.DB.ReadTxn() // The caller's may predate the completion.

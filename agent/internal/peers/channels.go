@@ -13,7 +13,6 @@ import (
 	"causeway/clustermesh"
 	"causeway/clustermesh/peering/records"
 	"causeway/identity"
-	"causeway/internal/wait"
 	"causeway/kvstore"
 	"causeway/observe/api"
 )
@@ -79,15 +78,19 @@ type Channels struct {
 	restored map[identity.ClusterID]bool
 	// applied holds those that will be synced or restored once their rows are derived.
 	applied map[identity.ClusterID]bool
-	// ownUsable is closed once the local cluster is synced or restored.
-	ownUsable chan struct{}
+	// changed is closed and replaced when a cluster becomes usable, or stops being watched.
+	changed chan struct{}
+
+	// These are closed once each, as the local cluster is read.
+	ownListed, ownUsable, ownSynced chan struct{}
 }
 
 // NewChannels returns a set that contains only the local cluster's channel.
 func NewChannels(own *Channel) *Channels {
 	c := &Channels{
 		own: own, peers: map[string]*Channel{}, left: map[string]records.Peer{}, synced: map[identity.ClusterID]bool{},
-		restored: map[identity.ClusterID]bool{}, applied: map[identity.ClusterID]bool{}, ownUsable: make(chan struct{}),
+		restored: map[identity.ClusterID]bool{}, applied: map[identity.ClusterID]bool{}, changed: make(chan struct{}),
+		ownListed: make(chan struct{}), ownUsable: make(chan struct{}), ownSynced: make(chan struct{}),
 	}
 	c.indexStores()
 	return c
@@ -148,89 +151,6 @@ func (c *Channels) goneLocked(id identity.ClusterID) bool {
 	return true
 }
 
-// IsSynced reports whether a cluster's entries that are absent from the tables
-// can be treated as stale. This also holds for a cluster that is not a peer,
-// since no updates will arrive for it.
-func (c *Channels) IsSynced(id identity.ClusterID) bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.synced[id] || c.goneLocked(id)
-}
-
-// MayPruneServices is IsSynced for frontends and targets. It also holds for a peer whose import
-// scope has been narrowed: the kernel does not say which namespace an inherited entry is in.
-func (c *Channels) MayPruneServices(id identity.ClusterID) bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	for _, peer := range c.peers {
-		if peer.ID == id && peer.importNarrowed.Load() {
-			return true
-		}
-	}
-	return c.synced[id] || c.goneLocked(id)
-}
-
-// SetApplied records that the tables hold a cluster's current or last known entries.
-func (c *Channels) SetApplied(id identity.ClusterID) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.applied[id] = true
-}
-
-// IsApplied is like IsUsable, but does not wait for derived rows such as frontends. Code that
-// the derivation itself waits for must use it, or the two would deadlock.
-func (c *Channels) IsApplied(id identity.ClusterID) bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.applied[id] || c.goneLocked(id)
-}
-
-// SetSynced records that the tables hold all of a cluster's entries and the rows
-// derived from them.
-func (c *Channels) SetSynced(id identity.ClusterID) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.synced[id] = true
-	c.announceUsableLocked(id)
-}
-
-// SetRestored records that the tables hold a cluster's last known entries and the
-// rows derived from them.
-func (c *Channels) SetRestored(id identity.ClusterID) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.restored[id] = true
-	c.announceUsableLocked(id)
-}
-
-func (c *Channels) announceUsableLocked(id identity.ClusterID) {
-	if id == c.own.ID && !wait.IsClosed(c.ownUsable) {
-		close(c.ownUsable)
-	}
-}
-
-// OwnUsable returns a channel that is closed once IsUsable holds for the local cluster.
-func (c *Channels) OwnUsable() <-chan struct{} { return c.ownUsable }
-
-// IsUsable reports whether a cluster is synced or restored. The tables then have at
-// least the state of the kernel, but only IsSynced permits pruning it.
-func (c *Channels) IsUsable(id identity.ClusterID) bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.restored[id] || c.synced[id] || c.goneLocked(id)
-}
-
-// Settled reports whether another cluster is fully synced or is known not to be
-// a peer.
-func (c *Channels) Settled(cluster string) bool {
-	if ch := c.Get(cluster); ch != nil {
-		return c.IsSynced(ch.ID)
-	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.known && c.peers[cluster] == nil
-}
-
 func (c *Channels) put(p *Channel) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -243,16 +163,7 @@ func (c *Channels) remove(cluster string) {
 	defer c.mu.Unlock()
 	delete(c.peers, cluster)
 	c.indexStores()
-}
-
-// clearSynced records that a cluster is no longer watched, so that it must
-// sync again if it returns.
-func (c *Channels) clearSynced(id identity.ClusterID) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	delete(c.synced, id)
-	delete(c.restored, id)
-	delete(c.applied, id)
+	c.notifyLocked()
 }
 
 // indexStores rebuilds c.stores.

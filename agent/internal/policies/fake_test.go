@@ -229,7 +229,7 @@ func onNode(t *testing.T, test func(*testNode)) {
 				Release: version.Current(),
 			},
 			Store: fake.NewMemory().Client(), File: filepath.Join(t.TempDir(), "policies.json"),
-			Mesh: fakeMesh{}, AwaitProxy: func() {}, Log: slog.New(slog.DiscardHandler),
+			Mesh: fakeMesh{}, Log: slog.New(slog.DiscardHandler),
 		}
 		defer func() { n.stop() }()
 		n.restart()
@@ -262,7 +262,7 @@ func (n *testNode) launch(pods ...identity.Endpoint) {
 	n.must(err)
 	ctx, cancel := context.WithCancel(n.Context())
 	done := make(chan error)
-	go func() { done <- n.Policies.Run(ctx) }()
+	go func() { done <- n.Policies.Run(ctx, func() {}) }()
 	n.stop = func() { cancel(); n.must(<-done) }
 }
 

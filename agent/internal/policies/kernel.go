@@ -34,6 +34,9 @@ type kernelSync struct {
 	// setsPublished is true once the table has all sets. Other goroutines read it.
 	setsPublished atomic.Bool
 
+	// awaitProxy is that of Policies.Run.
+	awaitProxy func()
+
 	// problems is keyed by pod, or by "" for node-wide problems.
 	problems   map[string]string
 	unenforced map[string]error
@@ -214,7 +217,7 @@ func (k *kernelSync) switchPods(v view, pods []desiredSubject, failed map[policy
 	before := k.pods
 	k.pods = map[int]installedSubject{}
 	var switched []desiredSubject
-	awaitProxy := sync.OnceFunc(k.cfg.AwaitProxy)
+	awaitProxy := sync.OnceFunc(k.awaitProxy)
 	for _, p := range pods {
 		s := k.subject(p, failed)
 		now := installedSubject{p.Identity, s.Set, s.Audited, s.Scope}

@@ -76,8 +76,6 @@ type Config struct {
 	PeerPorts []uint16
 	// JoinedHost is as in datapath.Config.
 	JoinedHost bool
-	// AwaitProxy blocks until the node's proxy is ready, or gives up waiting.
-	AwaitProxy func()
 	// SetPolicyFrontends, if set, is called with whether policies need a frontend
 	// for every cluster IP in chained mode; see lb.Frontend.PolicyOnly.
 	SetPolicyFrontends func(needed bool)
@@ -169,7 +167,11 @@ func New(cfg Config) (*Policies, error) {
 }
 
 // Run keeps the BPF maps in sync with the policies until ctx ends.
-func (p *Policies) Run(ctx context.Context) error {
+//
+// awaitProxy blocks until the node's proxy is ready, or gives up waiting.
+func (p *Policies) Run(ctx context.Context, awaitProxy func()) error {
+	p.enforcer.kernel.awaitProxy = awaitProxy
+
 	tasks, ctx := errgroup.WithContext(ctx)
 	tasks.Go(func() error { p.declared.set.Run(ctx); return nil })
 	tasks.Go(func() error { return p.enforcer.follow.Run(ctx, p.enforcer.step) })

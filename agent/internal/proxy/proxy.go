@@ -81,7 +81,7 @@ type Config struct {
 	RecordsAfter <-chan struct{}
 	// Changed, if not nil, is called when Serving changes, or when connections start
 	// or stop being redirected. It must not block.
-	Changed func()
+	Changed func(serving bool)
 	// slack is added to the backlog and adoption timeouts by tests, because a busy
 	// machine runs processes late.
 	slack time.Duration
@@ -532,7 +532,7 @@ func (p *Proxies) publish(wanted bool) {
 	p.view = v
 	p.mu.Unlock()
 	if changed && p.cfg.Changed != nil {
-		p.cfg.Changed()
+		p.cfg.Changed(v.current != nil)
 	}
 }
 

@@ -21,6 +21,7 @@ import (
 	"causeway/agent/internal/statefile"
 	"causeway/clustermesh/table"
 	"causeway/identity"
+	"causeway/internal/wait"
 	"causeway/kvstore"
 	"causeway/lb"
 )
@@ -40,8 +41,8 @@ type Config struct {
 	File   string
 	// Rebooted means that the kernel has none of the previous agent's backends.
 	Rebooted bool
-	// Synced reports whether the agent has compared its entries with etcd's.
-	Synced func() bool
+	// Synced is closed once the agent has compared its entries with etcd's.
+	Synced <-chan struct{}
 	// Withdraw gossips the removal of an entry. It must supersede all versions of
 	// earlier agents, and none of this one.
 	Withdraw func(key string, value []byte)
@@ -74,7 +75,7 @@ func Run(ctx context.Context, cfg Config) error {
 			return time.Time{}, nil
 		case time.Now().Before(due):
 			return due, nil
-		case cfg.Synced():
+		case wait.IsClosed(cfg.Synced):
 			for key := range r.inherited {
 				r.forget(key)
 			}

@@ -59,9 +59,14 @@ func TestWhichBackendsAreWithdrawn(t *testing.T) {
 			}
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			defer cancel()
+			synced := make(chan struct{})
+			if run.synced {
+				close(synced)
+			}
+
 			var got []string
 			err := Run(ctx, Config{
-				Tables: tables, File: file, Rebooted: run.rebooted, Synced: func() bool { return run.synced },
+				Tables: tables, File: file, Rebooted: run.rebooted, Synced: synced,
 				Withdraw: func(key string, _ []byte) { got = append(got, key) }, Log: slog.New(slog.DiscardHandler),
 			})
 			slices.Sort(got)

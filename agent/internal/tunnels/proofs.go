@@ -44,12 +44,13 @@ type ProofsConfig struct {
 	Path string
 	// Inherited has the IPs that the previous agent sent into the tunnel, with their clusters.
 	Inherited map[netip.Addr]identity.ClusterID
-	// Prove returns nil if an agent of the node's cluster responds at the node's IP.
-	Prove func(context.Context, identity.Node) error
 	// IsSynced reports whether the node table has all nodes of a cluster.
 	IsSynced func(identity.ClusterID) bool
 	Log      *slog.Logger
 }
+
+// A Prover returns nil if an agent of the node's cluster responds at the node's IP.
+type Prover func(context.Context, identity.Node) error
 
 // Proofs finds out whether peers' nodes are at the IPs that they publish. WireGuard accepts a node
 // from any IP, so a peer could otherwise name a server's, and receive the pods' packets for it.
@@ -61,6 +62,7 @@ type Proofs struct {
 	follow *table.Follow
 
 	// Only Run uses these. saveAt is zero while no write is scheduled.
+	prove                            Prover
 	slots                            map[identity.ClusterID]chan struct{}
 	running                          sync.WaitGroup
 	sweepAt, saveAt, inheritanceEnds time.Time
@@ -111,7 +113,9 @@ func NewProofs(cfg ProofsConfig) (*Proofs, error) {
 }
 
 // Run proves the IPs of peers' nodes until ctx is done.
-func (p *Proofs) Run(ctx context.Context) error {
+func (p *Proofs) Run(ctx context.Context, prove Prover) error {
+	p.prove = prove
+
 	ctx, cancel := context.WithCancel(ctx)
 	defer p.save()
 	defer p.running.Wait()
@@ -168,7 +172,7 @@ func (p *Proofs) repeat(ctx context.Context, a *attempt, slots chan struct{}) {
 			return
 		}
 		limited, cancel := context.WithTimeout(ctx, proofTimeout)
-		err := p.cfg.Prove(limited, a.node)
+		err := p.prove(limited, a.node)
 		cancel()
 		<-slots
 

@@ -44,14 +44,6 @@ func (b *proofBed) restart(inherited map[netip.Addr]identity.ClusterID) {
 	b.tables = tabletest.New(b.T)
 	proofs, err := NewProofs(ProofsConfig{
 		Tables: b.tables, Cluster: "east", Path: b.path, Inherited: inherited, Log: slog.New(slog.DiscardHandler),
-		Prove: func(_ context.Context, n identity.Node) error {
-			b.mu.Lock()
-			defer b.mu.Unlock()
-			if !b.agents[n.Address] {
-				return errors.New("connection refused")
-			}
-			return nil
-		},
 		IsSynced: func(identity.ClusterID) bool {
 			b.mu.Lock()
 			defer b.mu.Unlock()
@@ -65,9 +57,19 @@ func (b *proofBed) restart(inherited map[netip.Addr]identity.ClusterID) {
 	e.cfg.Proofs = proofs
 	e.Open(b.Context())
 
+	prove := func(_ context.Context, n identity.Node) error {
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		if !b.agents[n.Address] {
+			return errors.New("connection refused")
+		}
+		return nil
+	}
+	runProofs := func(ctx context.Context) error { return proofs.Run(ctx, prove) }
+
 	ctx, cancel := context.WithCancel(b.Context())
 	var running sync.WaitGroup
-	for _, run := range []func(context.Context) error{proofs.Run, New(b.tables, e).Run} {
+	for _, run := range []func(context.Context) error{runProofs, New(b.tables, e).Run} {
 		running.Go(func() {
 			if err := run(ctx); err != nil {
 				b.Error(err)

@@ -42,7 +42,8 @@ var advertGaps = []time.Duration{
 
 // announcer elects a node for each address, and announces this node's.
 type announcer struct {
-	cfg Config
+	cfg      Config
+	election Election
 	// stale is set when an input of the election may have changed.
 	stale bool
 	// due is when the election must be repeated anyway, or zero.
@@ -236,7 +237,7 @@ func (a *announcer) withBackends(
 
 func (a *announcer) members(read statedb.ReadTxn, settling bool) (all []member) {
 	t := a.cfg.Tables
-	reported := a.cfg.Readinesses()
+	reported := a.election.Readinesses()
 	// A node that gossip does not know yet takes nothing, unless this agent is the
 	// one that is new.
 	unknown := &gossip.Readiness{Services: gossip.ReadyToKeep, Gateways: gossip.ReadyToKeep}

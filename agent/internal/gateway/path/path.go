@@ -57,27 +57,23 @@ type Config struct {
 	Routes    *host.VirtualIPs
 	Rules     *host.GatewayRules
 	Solicited *host.Solicited
-	// Synced reports whether the tables have the cluster's nodes and Services, and Complete
-	// whether they have all gateway rows. Call Path.Again when either changes.
-	Synced, Complete func() bool
+	// Synced is closed once the tables have the cluster's nodes and Services. Complete
+	// reports whether they have all gateway rows. Call Path.Again when either changes.
+	Synced   <-chan struct{}
+	Complete func() bool
 	// Restored, if set, reports whether the tables have the last known nodes and
 	// rows instead. That is enough to elect announcers, but not to prune. It too must
 	// wait for the Services, or a Gateway would claim all ports of a shared address.
 	Restored func() bool
-	// PeersSynced reports whether the tables have all peers' backends, and Serving
-	// whether a gateway proxy takes connections. Call Path.Again when either
-	// changes.
-	PeersSynced, Serving func() bool
+	// PeersSynced reports whether the tables have all peers' backends. Call Path.Again
+	// when that changes.
+	PeersSynced func() bool
 	// Excluded, if set, reports whether the node is excluded from external load
 	// balancers. Call Path.Again when that changes.
 	Excluded func() bool
 	// HostPorts, if set, returns the TCP host ports of the node's pods. They have no
 	// listener, and get a connection before the proxy would.
 	HostPorts func() []uint16
-	// SetReadiness publishes this node's readiness. Readinesses returns the other
-	// nodes', as gossip does. Call Path.Reelect when that changes.
-	SetReadiness func(gossip.Readiness)
-	Readinesses  func() map[string]*gossip.Readiness
 	// WaitFile exists while the node has not read all peers since its boot.
 	WaitFile string
 	// Report, if not nil, receives the state of the Gateways' addresses. It must
@@ -90,6 +86,15 @@ type Config struct {
 	// SetSubnets publishes the node's subnets.
 	SetSubnets func(context.Context, []netip.Prefix)
 	Log        *slog.Logger
+}
+
+// An Election exchanges with the other nodes who is ready to announce addresses, as
+// gossip does.
+type Election interface {
+	// SetReadiness publishes this node's readiness.
+	SetReadiness(gossip.Readiness)
+	// Readinesses returns the other nodes'. Call Path.Reelect when they change.
+	Readinesses() map[string]*gossip.Readiness
 }
 
 // Path keeps the kernel in sync with the tables Gateways and Announcements.
@@ -112,6 +117,8 @@ type Path struct {
 	// published is the readiness that the other nodes have.
 	published gossip.Readiness
 	reelect   atomic.Bool
+	// serving is true while a gateway proxy takes connections.
+	serving atomic.Bool
 
 	mu            sync.Mutex
 	problems      problem.Latest
@@ -155,6 +162,12 @@ func markStale[T any](a *announcer) func(statedb.ReadTxn, T, bool) error {
 // Again makes Run reevaluate the inputs that are not tables. It never blocks.
 func (p *Path) Again() { p.follow.Again() }
 
+// SetServing records whether a gateway proxy takes connections. It never blocks.
+func (p *Path) SetServing(serving bool) {
+	p.serving.Store(serving)
+	p.Again()
+}
+
 // Reelect makes Run repeat the election. It never blocks.
 func (p *Path) Reelect() {
 	p.reelect.Store(true)
@@ -176,7 +189,9 @@ func (p *Path) Announcements() []api.Announcement {
 }
 
 // Run reconciles until ctx is done. The kernel keeps its state afterwards.
-func (p *Path) Run(ctx context.Context) error {
+func (p *Path) Run(ctx context.Context, election Election) error {
+	p.announcer.election = election
+
 	var due time.Time
 	wasComplete := false
 	hasServices := false
@@ -190,7 +205,7 @@ func (p *Path) Run(ctx context.Context) error {
 		}
 		// Check these before reading the tables, so that the snapshot is at least
 		// as new.
-		synced := p.cfg.Synced()
+		synced := wait.IsClosed(p.cfg.Synced)
 		restored := p.cfg.Restored != nil && p.cfg.Restored()
 		if (synced || restored) && !hasServices {
 			// This iteration's calls of onService may predate the list of Services.
@@ -222,7 +237,7 @@ func (p *Path) assess(electing bool) time.Time {
 	before := p.readiness
 	own, again := p.readiness.update(condition{
 		electing: electing, peersSynced: p.cfg.PeersSynced(), failed: p.failed,
-		serving: p.cfg.Serving(), listening: p.cfg.Gateway.Listening(), links: p.attachment.Links,
+		serving: p.serving.Load(), listening: p.cfg.Gateway.Listening(), links: p.attachment.Links,
 		excluded: p.cfg.Excluded != nil && p.cfg.Excluded(),
 	}, time.Now())
 	if p.reelect.Swap(false) || !own.Equal(&a.own) {
@@ -258,7 +273,7 @@ func (p *Path) publish() {
 	own.BusyPorts = p.busy
 	if !own.Equal(&p.published) {
 		p.published = own
-		p.cfg.SetReadiness(own)
+		p.announcer.election.SetReadiness(own)
 	}
 }
 

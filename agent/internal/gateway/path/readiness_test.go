@@ -208,10 +208,13 @@ func newSecond(t *testing.T) *second {
 	s.cfg = Config{
 		Tables: tables, Node: identity.Node{Cluster: "east", Name: self}, Gateway: &s.kernel,
 		Solicited: new(host.Solicited), Log: slog.New(slog.DiscardHandler),
-		Readinesses: func() map[string]*gossip.Readiness { return s.others },
 	}
+	s.election = s
 	return s
 }
+
+func (*second) SetReadiness(gossip.Readiness)               {}
+func (s *second) Readinesses() map[string]*gossip.Readiness { return s.others }
 
 // expect runs a step after some time. first is nil if that node is unknown.
 func (s *second) expect(what string, after time.Duration, first, own *gossip.Readiness, announces bool) {

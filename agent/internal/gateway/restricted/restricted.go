@@ -19,6 +19,7 @@ import (
 
 	"causeway/clustermesh/table"
 	"causeway/identity"
+	"causeway/internal/wait"
 	"causeway/lb"
 	"causeway/tunnel/host"
 )
@@ -35,8 +36,8 @@ const (
 type Config struct {
 	Tables  *table.Tables
 	Cluster string
-	// Complete reports whether the tables have all of the cluster's frontends.
-	Complete func() bool
+	// Complete is closed once the tables have all of the cluster's frontends.
+	Complete <-chan struct{}
 	// SetRules is tunnel.RestrictedRules.Set, and Reset is datapath's ResetUnproxied.
 	SetRules func(to host.Restrictions, complete bool) (inherits bool, err error)
 	Reset    func(context.Context, func(lb.FrontendKey, netip.AddrPort) bool) (int, error)
@@ -189,7 +190,7 @@ func (k *Watcher) writeRules(read statedb.ReadTxn) {
 		}
 	}
 
-	inherits, err := k.cfg.SetRules(rules, k.cfg.Complete())
+	inherits, err := k.cfg.SetRules(rules, wait.IsClosed(k.cfg.Complete))
 	k.rulesStale = inherits || err != nil
 	k.mu.Lock()
 	defer k.mu.Unlock()

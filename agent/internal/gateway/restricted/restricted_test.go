@@ -52,7 +52,7 @@ func start(t *testing.T, cilium bool, rulesErr error) *node {
 	n := &node{tables: tabletest.New(t), err: rulesErr}
 	n.Watcher = New(Config{
 		Tables: n.tables, Cluster: "east", Cilium: cilium, Log: slog.New(slog.DiscardHandler),
-		Complete:    func() bool { return true },
+		Complete:    closedChannel(),
 		Publish:     func(_ context.Context, open []identity.Bypass) { n.with(func() { n.open = open }) },
 		ProxyOutage: func() string { return n.outage },
 		SetRules: func(to host.Restrictions, _ bool) (_ bool, err error) {
@@ -179,4 +179,11 @@ func TestExcludedAddressesAreKeptFromKubeProxy(t *testing.T) {
 			})
 		}
 	})
+}
+
+// closedChannel stands for a condition that holds from the start.
+func closedChannel() <-chan struct{} {
+	c := make(chan struct{})
+	close(c)
+	return c
 }
