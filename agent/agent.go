@@ -1,8 +1,8 @@
 // Package agent implements the node agent as a list of parts, one per feature.
-// wiring.go lists them in start order, and parts.go runs them. A part is in the
+// wiring.go starts them in order, and parts.go runs their tasks. A part is in the
 // file of its feature, and connects a package to the configuration, the tables and
-// earlier parts. Logic that needs no other part belongs in a package under
-// internal.
+// what earlier parts have built. Logic that needs no other part belongs in a
+// package under internal.
 //
 // Besides the parts, the package defines and checks the configuration (config.go,
 // load.go, check.go), and removes a stopped agent from its node (leave.go,
@@ -68,7 +68,7 @@ func runOnce(ctx context.Context, cfg Config, log *slog.Logger) error {
 	if err != nil {
 		return err
 	}
-	return runParts(ctx, wire(cfg, log, clock, tables))
+	return runParts(ctx, func(r *runner) { wire(r, cfg, log, clock, tables) })
 }
 
 // NewLogHandler returns a text handler that also retains the tail of the log for

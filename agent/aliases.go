@@ -21,7 +21,7 @@ func (p *peeringPart) networks() (all []addressplan.Network, err error) {
 	}
 	var pods []netip.Prefix
 	if p.cfg.Cluster.Standby {
-		if pods, err = handover.MeshRoutes(p.datapath.cilium.hostIndex, p.cfg.Cluster.PodCIDRs); err != nil {
+		if pods, err = handover.MeshRoutes(p.cilium.hostIndex, p.cfg.Cluster.PodCIDRs); err != nil {
 			return nil, err
 		}
 	}
@@ -91,7 +91,7 @@ func (p *peeringPart) reached(within []netip.Prefix) (all []addressplan.Network)
 	if p.cfg.Cluster.Standby {
 		return nil // Cilium's ClusterMesh reaches the very pods of the peer.
 	}
-	for _, a := range p.datapath.reached.Within(within) {
+	for _, a := range p.reachedIPs.Within(within) {
 		all = append(all, addressplan.Network{
 			Range: netip.PrefixFrom(a, a.BitLen()), Use: "node " + p.cfg.Node.Name + " has had a connection with it", Reached: true,
 		})

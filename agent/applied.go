@@ -12,10 +12,10 @@ import (
 // applied implements [peering.Config.Applied].
 func (p *peersPart) applied(peer string, left leftovers) (a records.Applied) {
 	spoke := false
-	if c := p.store.channels.Get(peer); c != nil && !c.Local {
+	if c := p.channels.Get(peer); c != nil && !c.Local {
 		record := c.Peer()
 		a, spoke = record.Applied(), record.Relays(p.cfg.Transit.Hub) && record.ByTransit()
-		a.Pending = p.scopes.keeper.Pending(peer, record.Scope)
+		a.Pending = p.scopes.Pending(peer, record.Scope)
 		if !c.Follower.State().Switching {
 			a.RealIPs = &record.RealIPs
 		}
@@ -24,7 +24,7 @@ func (p *peersPart) applied(peer string, left leftovers) (a records.Applied) {
 	} else if what != "" && c == nil {
 		a.Pending = "it still has the peer's state: " + what
 	}
-	if s := p.transit.client.Status(); s.Relay && a.Change == "" && s.Peer(peer).Spoke != spoke {
+	if s := p.transit.Status(); s.Relay && a.Change == "" && s.Peer(peer).Spoke != spoke {
 		a.Pending = "its transit process has not applied the hub setting"
 	}
 	if a.Change != "" {
@@ -41,7 +41,7 @@ func (p *peersPart) applied(peer string, left leftovers) (a records.Applied) {
 // members implements [peering.NodeConfig.Members].
 func (p *peeringPart) members() (m peering.Members) {
 	t := p.tables
-	self := p.node.info.NodeName()
+	self := p.node.NodeName()
 	read := t.DB.ReadTxn()
 	seen := map[string]bool{self.Node: true}
 	for row := range t.Nodes.Prefix(read, t.Nodes.ByKey(self.Cluster+"/")) {
@@ -57,7 +57,7 @@ func (p *peeringPart) members() (m peering.Members) {
 		}
 	}
 	unregistered := map[string]netip.AddrPort{}
-	for _, pool := range p.gossip.member.Overview().Pools {
+	for _, pool := range p.gossip.Overview().Pools {
 		for _, member := range pool.Members {
 			if name := member.Node; name.Cluster == self.Cluster && !seen[name.Node] {
 				unregistered[name.Node], _ = netip.ParseAddrPort(member.Address) // an invalid one only fails to dial

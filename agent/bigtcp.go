@@ -11,6 +11,7 @@ import (
 	"causeway/identity"
 	"causeway/observe/api"
 	"causeway/tunnel/upkeep"
+	"causeway/tunnel/vxlan"
 )
 
 // bigTCPPart keeps the GSO and GRO limits of the node's and the pods' interfaces.
@@ -18,17 +19,17 @@ import (
 // are being added.
 type bigTCPPart struct {
 	noClose
-	cfg      Config
-	log      *slog.Logger
-	tables   *table.Tables
-	datapath *datapathPart
-	upkeep   *upkeepPart
+	cfg    Config
+	log    *slog.Logger
+	tables *table.Tables
+	device vxlan.Device
+	upkeep *upkeep.Upkeep
 
 	keeper *bigtcp.Reconciler
 }
 
 func (p *bigTCPPart) Start(_ context.Context, r *runner) error {
-	cfg := bigtcp.Config{Chained: p.cfg.Cluster.Chained, Tunnel: p.datapath.device.Index}
+	cfg := bigtcp.Config{Chained: p.cfg.Cluster.Chained, Tunnel: p.device.Index}
 	switch p.cfg.BigTCP {
 	case api.BigTCPAuto:
 		cfg.Mode = bigtcp.Auto
@@ -39,7 +40,7 @@ func (p *bigTCPPart) Start(_ context.Context, r *runner) error {
 		cfg.IPv4, cfg.IPv6 = cfg.IPv4 || p.Addr().Is4(), cfg.IPv6 || p.Addr().Is6()
 	}
 	p.keeper = bigtcp.New(cfg)
-	p.upkeep.checks.Add(p.check)
+	p.upkeep.Add(p.check)
 	r.problems.Register(p.keeper.Problems)
 	r.api.AddToStatus(func(s *api.Status) { s.BigTCP = p.status() })
 	return nil

@@ -41,8 +41,8 @@ type bootPart struct {
 	noClose
 	cfg    Config
 	log    *slog.Logger
-	socket *socketPart
-	cilium *ciliumPart
+	socket net.Listener
+	cilium ciliumSetup
 
 	// cluster is nil without Kubernetes, and gate outside chained mode too.
 	cluster *boot.Boot
@@ -86,7 +86,7 @@ func (p *bootPart) Start(ctx context.Context, r *runner) (err error) {
 		return nil
 	}
 	// A second descriptor can be closed without closing the socket.
-	listener, err := duplicate(p.socket.listener)
+	listener, err := duplicate(p.socket)
 	if err != nil {
 		return fmt.Errorf("local API: %w", err)
 	}

@@ -6,7 +6,10 @@ import (
 	"time"
 
 	"causeway/agent/internal/boundary"
+	"causeway/agent/internal/peers"
+	"causeway/agent/internal/services"
 	"causeway/clustermesh/table"
+	"causeway/identity"
 	"causeway/internal/problem"
 )
 
@@ -16,22 +19,22 @@ type boundariesPart struct {
 	noClose
 	cfg      Config
 	tables   *table.Tables
-	store    *storePart
-	node     *nodePart
-	services *servicesPart
+	channels *peers.Channels
+	node     identity.Node
+	balancer *services.Deriver
 }
 
 // Start restores the boundaries before any target is derived.
 func (p *boundariesPart) Start(_ context.Context, r *runner) error {
-	memory := p.services.balancer.Boundaries()
+	memory := p.balancer.Boundaries()
 	r.problems.Register(func() problem.List {
-		now := boundary.Snapshot{Tables: p.tables, Read: p.tables.DB.ReadTxn(), Self: p.node.info.NodeName()}
+		now := boundary.Snapshot{Tables: p.tables, Read: p.tables.DB.ReadTxn(), Self: p.node.NodeName()}
 		return now.Problems(memory.Services())
 	})
 	r.Go(func(ctx context.Context) error {
 		started := time.Now()
-		if awaitClosed(ctx, p.store.channels.OwnSynced()) && p.store.channels.AwaitUsable(ctx, started) {
-			p.services.balancer.ReleaseBoundaries()
+		if awaitClosed(ctx, p.channels.OwnSynced()) && p.channels.AwaitUsable(ctx, started) {
+			p.balancer.ReleaseBoundaries()
 		}
 		return nil
 	})

@@ -26,10 +26,10 @@ func (p *peeringPart) nodeConfig() (*peering.NodeConfig, error) {
 			return row.Object, true
 		},
 		Describe: func(context.Context) peering.Description {
-			_, problems := p.store.channels.Own().State(p.refusals, started)
-			return peering.Description{Assigned: p.clusterID.assigned, Problems: problems.Messages()}
+			_, problems := p.channels.Own().State(p.refusals, started)
+			return peering.Description{Assigned: p.idAssigned, Problems: problems.Messages()}
 		},
-		RingApplied: p.keyring.syncer.AwaitApplied, SealSecret: p.gossip.setSealSecret,
+		RingApplied: p.keyring.AwaitApplied, SealSecret: p.setSealSecret,
 	}
 	if !p.cfg.nodeCredentials() {
 		return node, nil
@@ -42,7 +42,7 @@ func (p *peeringPart) nodeConfig() (*peering.NodeConfig, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", p.cfg.KVStore.CAFile, err)
 	}
-	node.Credentials, err = peering.NewNodeCredentials(p.cfg.Node.Name, p.node.signingKey, ca)
+	node.Credentials, err = peering.NewNodeCredentials(p.cfg.Node.Name, p.signingKey, ca)
 	return node, err
 }
 
@@ -53,7 +53,7 @@ func (p *peeringPart) caHolderRoutes() caholder.Routes {
 		Peering: p.service, Store: p.backups(), Access: p.service.Decisions, Elsewhere: p.caHolderHint(), Now: p.clock.Now,
 		SetPath: p.service.SetPath, SetRelay: p.service.SetRelay, EditScope: p.service.EditScope,
 		Problems: func() []string {
-			_, problems := p.store.channels.Own().State(p.refusals, started)
+			_, problems := p.channels.Own().State(p.refusals, started)
 			return problems.Messages()
 		},
 	}
@@ -72,17 +72,9 @@ func (p *peeringPart) caHolderHint() string {
 		"without --socket or with the path of its --admin-socket"
 }
 
-// serverSigner is nil if this agent signs its server certificates itself.
-func (p *peeringPart) serverSigner() pki.Signer {
-	if !p.cfg.nodeCredentials() {
-		return nil
-	}
-	return p.service.SignServer
-}
-
 func (p *peeringPart) backups() caholder.Backups {
 	return caholder.Backups{
-		Cluster: p.cfg.Cluster.Name, Store: p.store.client, Peering: p.service, Now: p.clock.Now,
+		Cluster: p.cfg.Cluster.Name, Store: p.store, Peering: p.service, Now: p.clock.Now,
 		CertFile: p.cfg.KVStore.CertFile,
 	}
 }

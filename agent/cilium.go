@@ -34,11 +34,19 @@ type ciliumPart struct {
 	log    *slog.Logger
 	tables *table.Tables
 
+	ciliumSetup
+}
+
+// ciliumSetup is what Cilium's presence or absence means for the other parts.
+type ciliumSetup struct {
 	ciliumSigns
 	// wireGuardPorts are the UDP ports that WireGuard uses.
 	wireGuardPorts []uint16
 	// wireGuardName is the prefix of its devices, unless the tunnel address needs another.
 	wireGuardName string
+	// sharesPorts is true if Causeway serves other clusters' pods at Cilium's node ports and
+	// host ports. It mirrors cilium_ports_are_shared in datapath/bpf/lib/cilium_ports.h.
+	sharesPorts bool
 }
 
 func (p *ciliumPart) Start(_ context.Context, r *runner) (err error) {
@@ -58,6 +66,7 @@ func (p *ciliumPart) Start(_ context.Context, r *runner) (err error) {
 		}
 		p.log.Info("running alongside Cilium", "wireguardPorts", encryption.Ports)
 	}
+	p.sharesPorts = p.primary && !p.cfg.Cluster.Standby
 	p.wireGuardPorts = encryption.Ports
 	p.wireGuardName = encryption.DeviceName
 
@@ -70,12 +79,8 @@ func (p *ciliumPart) Start(_ context.Context, r *runner) (err error) {
 	return underlay.RemoveRenamed(p.vxlanName(), p.wireGuardName)
 }
 
-// sharesPorts reports whether Causeway serves other clusters' pods at Cilium's node ports
-// and host ports. It mirrors cilium_ports_are_shared in datapath/bpf/lib/cilium_ports.h.
-func (p *ciliumPart) sharesPorts() bool { return p.primary && !p.cfg.Cluster.Standby }
-
-func (p *ciliumPart) vxlanName() string {
-	if p.primary {
+func (s ciliumSetup) vxlanName() string {
+	if s.primary {
 		return ciliumDeviceName
 	}
 	return vxlan.DefaultName

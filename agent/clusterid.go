@@ -37,9 +37,9 @@ const (
 // agent when the ID changes.
 type clusterIDPart struct {
 	noClose
-	cfg  Config
-	log  *slog.Logger
-	etcd *etcdPart
+	cfg   Config
+	log   *slog.Logger
+	store kvstore.Store
 
 	id identity.ClusterID
 	// assigned is true if the ID is not configured.
@@ -109,8 +109,7 @@ func (p *clusterIDPart) use(text string) error {
 // stored returns the ID assigned in etcd. If there is none, it stores the ID from
 // an existing cluster entry, or the saved one, or else a random one.
 func (p *clusterIDPart) stored(ctx context.Context, saved string) (string, error) {
-	store := p.etcd.client
-	entry, err := store.Get(ctx, caholder.ClusterIDKey)
+	entry, err := p.store.Get(ctx, caholder.ClusterIDKey)
 	if err == nil || !errors.Is(err, kvstore.ErrNotFound) {
 		return string(entry.Value), err
 	}
@@ -118,7 +117,7 @@ func (p *clusterIDPart) stored(ctx context.Context, saved string) (string, error
 	if id, err := parseClusterID(saved); err == nil { // etcd has lost it, but peers have not
 		chosen = strconv.Itoa(int(id))
 	}
-	if existing, err := store.Get(ctx, identity.ClusterKey); err == nil {
+	if existing, err := p.store.Get(ctx, identity.ClusterKey); err == nil {
 		info, err := identity.DecodeCluster(identity.ClusterKey, existing.Value)
 		if err != nil {
 			return "", err
@@ -127,18 +126,18 @@ func (p *clusterIDPart) stored(ctx context.Context, saved string) (string, error
 	} else if !errors.Is(err, kvstore.ErrNotFound) {
 		return "", err
 	}
-	if err := store.Create(ctx, caholder.ClusterIDKey, []byte(chosen)); err == nil {
+	if err := p.store.Create(ctx, caholder.ClusterIDKey, []byte(chosen)); err == nil {
 		return chosen, nil
 	} else if !errors.Is(err, kvstore.ErrConflict) {
 		return "", err
 	}
-	entry, err = store.Get(ctx, caholder.ClusterIDKey)
+	entry, err = p.store.Get(ctx, caholder.ClusterIDKey)
 	return string(entry.Value), err
 }
 
 // watch stops the agent when the cluster is assigned a new ID.
 func (p *clusterIDPart) watch(ctx context.Context) error {
-	for batch := range p.etcd.client.Watch(ctx, caholder.ClusterIDKey) {
+	for batch := range p.store.Watch(ctx, caholder.ClusterIDKey) {
 		for _, ev := range batch.Events {
 			if ev.Kind == kvstore.EventDelete { // lost with etcd's data, and backups need it
 				if _, err := p.stored(ctx, strconv.Itoa(int(p.id))); err != nil {
@@ -162,5 +161,5 @@ func (p *clusterIDPart) watch(ctx context.Context) error {
 
 // renumber assigns the cluster another ID, which restarts all of its agents.
 func (p *clusterIDPart) renumber(ctx context.Context, id identity.ClusterID) error {
-	return caholder.Renumber(ctx, p.etcd.client, p.cfg.Cluster.Name, id)
+	return caholder.Renumber(ctx, p.store, p.cfg.Cluster.Name, id)
 }

@@ -5,7 +5,8 @@ import (
 	"causeway/internal/version"
 )
 
-// info returns the cluster as configured, with the given ID. See also nodePart.clusterInfo.
+// info returns the cluster as configured, with the given ID.
+// Claims.Self also has the pod ranges that have been discovered since.
 func (c *Config) info(id identity.ClusterID) identity.ClusterInfo {
 	info := identity.ClusterInfo{
 		Name: c.Cluster.Name, ID: id, PodCIDRs: c.Cluster.PodCIDRs, ServiceCIDRs: c.Cluster.ServiceCIDRs,

@@ -22,10 +22,10 @@ const rttInterval = 10 * time.Second
 // tells them how long a peer may take to answer, and names the Services in their counts.
 type connectMovesPart struct {
 	noClose
-	log      *slog.Logger
-	tables   *table.Tables
-	datapath *datapathPart
-	probes   *probesPart
+	log        *slog.Logger
+	tables     *table.Tables
+	bpf        *datapath.Datapath
+	roundTrips func() map[string]time.Duration
 }
 
 func (p *connectMovesPart) Start(_ context.Context, r *runner) error {
@@ -43,14 +43,14 @@ func (p *connectMovesPart) Start(_ context.Context, r *runner) error {
 
 // writeRTTs leaves the last RTT of a peer that has none now.
 func (p *connectMovesPart) writeRTTs(read statedb.ReadTxn) (again time.Time, err error) {
-	rtts := p.probes.roundTrips()
+	rtts := p.roundTrips()
 	for peer := range p.tables.Peers.Objects(read) {
 		again = time.Now().Add(rttInterval)
 		rtt, known := rtts[peer.Name]
 		if !known {
 			continue
 		}
-		if err := p.datapath.bpf.SetRTT(peer.ID, rtt); err != nil {
+		if err := p.bpf.SetRTT(peer.ID, rtt); err != nil {
 			p.log.Warn("failed to give the datapath a peer's RTT; will retry", "peer", peer.Name, "error", err)
 		}
 	}
@@ -58,7 +58,7 @@ func (p *connectMovesPart) writeRTTs(read statedb.ReadTxn) (again time.Time, err
 }
 
 func (p *connectMovesPart) countByService() (map[lb.Name]datapath.ConnectMoves, error) {
-	byFrontend, err := p.datapath.bpf.ListConnectMoves()
+	byFrontend, err := p.bpf.ListConnectMoves()
 	frontends := p.tables.Frontends
 	read := p.tables.DB.ReadTxn()
 

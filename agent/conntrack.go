@@ -15,13 +15,13 @@ type conntrackPart struct {
 	noClose
 	cfg      Config
 	tables   *table.Tables
-	firewall *firewallPart
+	firewall *host.Firewall
 
 	guard *host.ConntrackGuard
 }
 
 func (p *conntrackPart) Start(_ context.Context, r *runner) error {
-	p.guard = p.firewall.rules.ConntrackGuard(func(ip netip.Addr) bool { return podAt(p.tables, ip) != "" })
+	p.guard = p.firewall.ConntrackGuard(func(ip netip.Addr) bool { return podAt(p.tables, ip) != "" })
 	r.ReportResources(p.usage)
 	r.problems.Register(p.problems)
 	r.Go(infallible(p.guard.Run))
@@ -29,7 +29,7 @@ func (p *conntrackPart) Start(_ context.Context, r *runner) error {
 }
 
 func (p *conntrackPart) drops() (host.ConntrackDrops, error) {
-	drops, err := p.firewall.rules.ConntrackDrops()
+	drops, err := p.firewall.ConntrackDrops()
 	entries, ports, _ := p.guard.Usage()
 	drops.OverShare = entries.Rejected + ports.Rejected
 	return drops, err

@@ -8,6 +8,8 @@ import (
 	"strings"
 
 	"causeway/agent/internal/kernelapi"
+	"causeway/agent/internal/peers"
+	"causeway/agent/internal/policies"
 	"causeway/agent/internal/problems"
 	"causeway/clustermesh/table"
 	"causeway/datapath"
@@ -23,12 +25,12 @@ import (
 // datapathPart creates the VXLAN device and loads the BPF programs, or adopts
 // existing ones.
 type datapathPart struct {
-	cfg        Config
-	log        *slog.Logger
-	tables     *table.Tables
-	cilium     *ciliumPart
-	nodeNumber *nodeNumberPart
-	underlay   *underlayPart
+	cfg      Config
+	log      *slog.Logger
+	tables   *table.Tables
+	cilium   ciliumSetup
+	self     identity.Node
+	underlay underlayLink
 
 	// cgroup is the directory of the socket programs' cgroup.
 	cgroup string
@@ -38,6 +40,8 @@ type datapathPart struct {
 	// origin and blackholes are all that the control plane needs of bpf.
 	origin     datapath.Origin
 	blackholes blackholeRoutes
+	// noTransit is true if the datapath keeps unattached pods out of the tunnel.
+	noTransit bool
 	// reached is nil in a simulation.
 	reached *underlay.Reached
 }
@@ -60,15 +64,15 @@ func (p *datapathPart) Start(_ context.Context, r *runner) (err error) {
 			return err
 		}
 	}
-	self := p.nodeNumber.self
+	p.noTransit = p.cilium.primary || p.self.Numbered()
 	p.vxlan = vxlan.Config{
 		Name: p.cilium.vxlanName(), Port: p.cfg.Node.VXLANPort, MTU: p.underlay.mtu.Of(p.cfg.Encryption.Mode),
-		Address: p.cfg.Node.Address, Cluster: self.Cluster, IPv6: self.HasIPv6(), Guarded: p.cfg.Joined,
+		Address: p.cfg.Node.Address, Cluster: p.self.Cluster, IPv6: p.self.HasIPv6(), Guarded: p.cfg.Joined,
 	}
 	if p.device, err = vxlan.Ensure(p.vxlan); err != nil {
 		return err
 	}
-	if p.bpf, err = datapath.Load(p.config(self)); err != nil {
+	if p.bpf, err = datapath.Load(p.config(p.self)); err != nil {
 		return err
 	}
 	p.origin = p.bpf.Origin()
@@ -105,18 +109,12 @@ func (p *datapathPart) config(self identity.Node) datapath.Config {
 		PodSide: self.PodSide(), PodSideOther: podSideOther, Masquerade: masquerade, MemoryLimit: memoryLimit,
 		Tunnel:       [identity.TunnelSlots]netip.Addr{self.TunnelAddress(0), self.TunnelAddress(1)},
 		MeshTunnel:   [identity.TunnelSlots]netip.Addr{self.MeshTunnelAddress(0), self.MeshTunnelAddress(1)},
-		DisableFlows: !c.Flows.On(), Numbered: self.Numbered(), MapSizes: c.Maps.sizes(), NoTransit: p.noTransit(),
+		DisableFlows: !c.Flows.On(), Numbered: self.Numbered(), MapSizes: c.Maps.sizes(), NoTransit: p.noTransit,
 		Handover: c.Cluster.Standby, GuardedHost: c.Joined,
 		ChildCgroups: p.cilium.present(), BesideCilium: p.cilium.primary, CiliumHostIndex: p.cilium.hostIndex,
 		EncryptPods: c.encryptsPods(), NativeRouting: c.Routing == api.RoutingHybrid,
 		JoinedHost: c.Joined, L3Interfaces: strings.Join(c.LoadBalancer.L3Interfaces, " "),
 	}
-}
-
-// noTransit reports whether the datapath keeps unattached pods out of the tunnel.
-func (p *datapathPart) noTransit() bool {
-	self := p.nodeNumber.self
-	return p.cilium.primary || self.Numbered()
 }
 
 // countDrops adds the number of dropped packets to a status.
@@ -137,17 +135,18 @@ func (p *datapathPart) countDrops(s *api.Status) problem.List {
 // kernelAPIPart serves the contents of the BPF maps, and the reasons for drops.
 type kernelAPIPart struct {
 	noClose
-	tables    *table.Tables
-	store     *storePart
-	datapath  *datapathPart
-	conntrack *conntrackPart
-	policies  *policiesPart
+	tables         *table.Tables
+	channels       *peers.Channels
+	bpf            *datapath.Datapath
+	device         vxlan.Device
+	conntrackDrops func() (host.ConntrackDrops, error)
+	policies       *policies.Policies
 }
 
 func (p *kernelAPIPart) Start(_ context.Context, r *runner) error {
 	kernelAPI := &kernelapi.API{
-		Tables: p.tables, Channels: p.store.channels, Datapath: p.datapath.bpf, Device: p.datapath.device.Name,
-		ConntrackDrops: p.conntrack.drops, PolicyDrops: p.policies.enforcer.Drops,
+		Tables: p.tables, Channels: p.channels, Datapath: p.bpf, Device: p.device.Name,
+		ConntrackDrops: p.conntrackDrops, PolicyDrops: p.policies.Drops,
 	}
 	kernelAPI.Register(&r.api)
 	return nil

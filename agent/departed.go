@@ -11,7 +11,10 @@ import (
 	"causeway/clustermesh/ca/nodecreds"
 	"causeway/clustermesh/table"
 	"causeway/identity"
+	"causeway/identity/nodeapi"
 	"causeway/internal/wait"
+	"causeway/k8s/watch"
+	"causeway/kvstore"
 	"causeway/observe/api"
 )
 
@@ -24,13 +27,13 @@ const departedCheckers = 2
 // departedPart removes nodes that have left the cluster.
 type departedPart struct {
 	noClose
-	cfg         Config
-	log         *slog.Logger
-	tables      *table.Tables
-	roster      *clustermesh.Roster
-	credentials *credentialsPart
-	store       *storePart
-	kubernetes  *kubernetesPart
+	cfg        Config
+	log        *slog.Logger
+	tables     *table.Tables
+	roster     *clustermesh.Roster
+	nodeAPI    *nodeapi.Client
+	store      kvstore.Store
+	kubernetes *watch.Source
 }
 
 func (p *departedPart) Start(_ context.Context, r *runner) error {
@@ -57,7 +60,7 @@ func (p *departedPart) removeDeleted(ctx context.Context) error {
 			continue
 		}
 		for _, n := range p.unresponsiveNodes() {
-			if has, err := p.kubernetes.source.HasNode(ctx, n.Name); err != nil || has {
+			if has, err := p.kubernetes.HasNode(ctx, n.Name); err != nil || has {
 				continue
 			}
 			if err := p.forgetNode(ctx, n.Name); err == nil {
@@ -99,9 +102,9 @@ func (p *departedPart) forgetNode(ctx context.Context, name string) error {
 	var err error
 	switch {
 	case !p.cfg.nodeCredentials():
-		err = p.store.client.Evict(ctx, identity.NodeKey(of.Cluster, name))
-	case p.kubernetes.source != nil:
-		err = nodecreds.Client{API: p.credentials.nodeAPI}.Forget(ctx, name)
+		err = p.store.Evict(ctx, identity.NodeKey(of.Cluster, name))
+	case p.kubernetes != nil:
+		err = nodecreds.Client{API: p.nodeAPI}.Forget(ctx, name)
 	default:
 		return api.Forbidden(
 			"a node cannot remove another node: run this command on a machine that runs clustermesh kvstore")

@@ -14,9 +14,9 @@ import (
 // dnsDelegationPart checks that the global DNS zones are delegated to the clusters.
 type dnsDelegationPart struct {
 	noClose
-	cfg       Config
-	tables    *table.Tables
-	globalDNS *globalDNSPart
+	cfg         Config
+	tables      *table.Tables
+	describeDNS func() api.GlobalDNS
 
 	// monitor is nil without zones.
 	monitor *delegation.Monitor
@@ -31,7 +31,7 @@ func (p *dnsDelegationPart) Start(_ context.Context, r *runner) error {
 		return err
 	}
 	p.monitor = &delegation.Monitor{
-		Describe: p.globalDNS.describe, Nodes: p.countNodes, Resolvers: resolvers, OnRequest: cfg.SkipDelegationCheck,
+		Describe: p.describeDNS, Nodes: p.countNodes, Resolvers: resolvers, OnRequest: cfg.SkipDelegationCheck,
 	}
 	r.problems.RegisterSection(problems.Delegations, p.monitor.Section)
 	r.Go(infallible(p.monitor.Run))

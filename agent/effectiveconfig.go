@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"causeway/agent/internal/sections"
+	"causeway/identity"
 )
 
 // effectiveConfigPart shows the configuration in support bundles, with the settings
@@ -11,21 +12,21 @@ import (
 // because Config has only what was asked for.
 type effectiveConfigPart struct {
 	noClose
-	cfg       Config
-	cilium    *ciliumPart
-	clusterID *clusterIDPart
-	underlay  *underlayPart
-	wireGuard *wireGuardPart
-	datapath  *datapathPart
+	cfg           Config
+	cilium        ciliumSetup
+	clusterID     identity.ClusterID
+	underlay      underlayLink
+	wireGuardName string
+	cgroup        string
 }
 
 func (p *effectiveConfigPart) Start(_ context.Context, r *runner) error {
 	effective := p.cfg
-	effective.Cluster.ConfiguredID = p.clusterID.id
+	effective.Cluster.ConfiguredID = p.clusterID
 	effective.Node.OtherAddress = p.underlay.otherAddress
-	effective.Cgroup = p.datapath.cgroup
+	effective.Cgroup = p.cgroup
 	effective.Encryption.Ports = p.cilium.wireGuardPorts
-	effective.Encryption.DeviceName = p.wireGuard.deviceName
+	effective.Encryption.DeviceName = p.wireGuardName
 
 	r.api.AddToBundle(func(_ context.Context, b *sections.Bundle) { b.AddJSON("config", effective, nil) })
 	return nil

@@ -9,10 +9,12 @@ import (
 	"slices"
 	"time"
 
+	"causeway/agent/internal/peers"
 	"causeway/agent/internal/problems"
 	"causeway/agent/internal/tunnelapi"
 	"causeway/agent/internal/tunnels"
 	"causeway/clustermesh/table"
+	"causeway/datapath"
 	"causeway/identity"
 	"causeway/internal/problem"
 	"causeway/internal/wait"
@@ -22,15 +24,15 @@ import (
 
 // encryptionPart manages WireGuard, and derives the tunnel to each node.
 type encryptionPart struct {
-	cfg        Config
-	log        *slog.Logger
-	tables     *table.Tables
-	store      *storePart
-	nodeNumber *nodeNumberPart
-	transit    *transitPart
-	underlay   *underlayPart
-	wireGuard  *wireGuardPart
-	datapath   *datapathPart
+	cfg       Config
+	log       *slog.Logger
+	tables    *table.Tables
+	channels  *peers.Channels
+	self      identity.Node
+	transit   *transit.Client
+	underlay  underlayLink
+	wireGuard *wireGuardPart
+	bpf       *datapath.Datapath
 
 	// publishKeys puts the WireGuard keys into this node's entry, which is first
 	// built from them.
@@ -56,10 +58,10 @@ func (p *encryptionPart) Start(ctx context.Context, r *runner) error {
 	if err != nil {
 		return err
 	}
-	cfg.OnDevice = p.datapath.bpf.AttachWireGuard
+	cfg.OnDevice = p.bpf.AttachWireGuard
 	cfg.RTT = func(cluster string) time.Duration { return tunnels.GossipRTT(p.tables, cluster) }
 	cfg.TransitEndpoint = func(node identity.NodeName, slot uint8) netip.AddrPort {
-		return p.transit.client.Endpoint(transit.Node(node), slot)
+		return p.transit.Endpoint(transit.Node(node), slot)
 	}
 	before, err := p.previousModes()
 	if err != nil {
@@ -70,14 +72,14 @@ func (p *encryptionPart) Start(ctx context.Context, r *runner) error {
 	}
 	every, _ := time.ParseDuration(p.cfg.Encryption.RotateEvery) // validated with the configuration
 	p.enc = tunnels.NewEncryption(tunnels.Config{
-		Tables: p.tables, Node: p.nodeNumber.self, Mode: p.cfg.Encryption.Mode, MTU: p.underlay.mtu, Before: before,
+		Tables: p.tables, Node: p.self, Mode: p.cfg.Encryption.Mode, MTU: p.underlay.mtu, Before: before,
 		Proofs: p.proofs, Every: every, Log: p.log,
 		Open: func(ctx context.Context) (tunnels.WireGuard, error) {
 			wg, err := wireguard.Open(ctx, cfg)
 			if err != nil {
 				return nil, err // avoid a nil *WireGuard in an interface
 			}
-			if err := p.datapath.bpf.OfferCompactTCP(); err != nil {
+			if err := p.bpf.OfferCompactTCP(); err != nil {
 				p.log.Warn("encrypted TCP stays in VXLAN, which takes more CPU", "error", err)
 			}
 			return wg, nil
@@ -96,7 +98,7 @@ func (p *encryptionPart) Start(ctx context.Context, r *runner) error {
 	}
 	p.tunnels = tunnels.New(p.tables, p.enc)
 
-	tunnelAPI := &tunnelapi.API{Tables: p.tables, Encryption: p.enc, Drops: p.datapath.bpf.Drops}
+	tunnelAPI := &tunnelapi.API{Tables: p.tables, Encryption: p.enc, Drops: p.bpf.Drops}
 	tunnelAPI.Register(&r.api)
 	r.problems.RegisterSection(problems.Encryption, p.enc.Section)
 	r.problems.Register(p.enc.StallWarnings)
@@ -110,7 +112,7 @@ func (p *encryptionPart) Close() error { return p.enc.Close() }
 // previousModes returns the tunnel mode for each node, as left in the kernel by
 // the previous agent.
 func (p *encryptionPart) previousModes() (map[netip.Addr]identity.TunnelMode, error) {
-	entries, err := p.datapath.bpf.ListNodes()
+	entries, err := p.bpf.ListNodes()
 	if err != nil {
 		return nil, fmt.Errorf("read the routes to nodes: %w", err)
 	}
@@ -125,21 +127,21 @@ func (p *encryptionPart) previousModes() (map[netip.Addr]identity.TunnelMode, er
 
 // loadProofs returns what earlier agents knew about the IPs of peers' nodes.
 func (p *encryptionPart) loadProofs() (*tunnels.Proofs, error) {
-	inherited, err := p.datapath.bpf.EncryptedNodeIPs()
+	inherited, err := p.bpf.EncryptedNodeIPs()
 	if err != nil {
 		return nil, fmt.Errorf("read the routes to nodes: %w", err)
 	}
 	return tunnels.NewProofs(tunnels.ProofsConfig{
 		Tables: p.tables, Cluster: p.cfg.Cluster.Name, Path: filepath.Join(p.cfg.StateDir, tunnels.ProofsFile),
 		Inherited: inherited, Log: p.log,
-		IsSynced: p.store.channels.IsSynced,
+		IsSynced: p.channels.IsSynced,
 	})
 }
 
 // keysArePublished reports whether the local etcd has synced and holds this
 // node's current keys.
 func (p *encryptionPart) keysArePublished() bool {
-	if !wait.IsClosed(p.store.channels.OwnSynced()) {
+	if !wait.IsClosed(p.channels.OwnSynced()) {
 		return false
 	}
 	txn := p.tables.DB.ReadTxn()
@@ -155,10 +157,10 @@ func (p *encryptionPart) keysArePublished() bool {
 // only when it contacts them.
 type handshakesPart struct {
 	noClose
-	encryption *encryptionPart
+	encryption *tunnels.Encryption
 }
 
 func (p *handshakesPart) Start(_ context.Context, r *runner) error {
-	r.GoNow(p.encryption.enc.Run)
+	r.GoNow(p.encryption.Run)
 	return nil
 }

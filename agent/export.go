@@ -6,13 +6,19 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"causeway/agent/internal/external"
+	gatewayrows "causeway/agent/internal/gateway/rows"
+	"causeway/agent/internal/peers"
+	"causeway/agent/internal/policies"
 	"causeway/agent/internal/services"
 	"causeway/clustermesh"
+	"causeway/clustermesh/gossip"
 	"causeway/clustermesh/table"
 	"causeway/identity"
 	"causeway/identity/nodeapi"
 	"causeway/internal/wait"
 	"causeway/k8s/watch"
+	"causeway/kvstore"
 	"causeway/observe/api"
 )
 
@@ -20,20 +26,26 @@ import (
 // cluster-wide work, if this agent is elected.
 type exportPart struct {
 	noClose
-	cfg         Config
-	log         *slog.Logger
-	tables      *table.Tables
-	boot        *bootPart
-	credentials *credentialsPart
-	store       *storePart
-	node        *nodePart
-	gatewayRows *gatewayRowsPart
-	services    *servicesPart
-	kubernetes  *kubernetesPart
-	handover    *handoverPart
-	policies    *policiesPart
-	departed    *departedPart
-	gossip      *gossipPart
+	cfg                Config
+	log                *slog.Logger
+	tables             *table.Tables
+	boot               *bootPart
+	nodeAPI            *nodeapi.Client
+	store              kvstore.Store
+	channels           *peers.Channels
+	node               identity.Node
+	own                *clustermesh.Own
+	external           *external.Directory
+	gatewayRows        *gatewayrows.Rows
+	balancer           *services.Deriver
+	kubernetes         *watch.Source
+	kubernetesSynced   <-chan struct{}
+	handoverUnfinished func() (bool, <-chan struct{})
+	policies           *policies.Policies
+	removeDeletedNodes task
+	gossip             *gossip.Gossip
+	publishNews        func(clustermesh.News)
+	exportSettled      *callback[func(key string) bool]
 
 	// exporter is nil without Kubernetes.
 	exporter *clustermesh.Exporter
@@ -43,8 +55,8 @@ type exportPart struct {
 }
 
 func (p *exportPart) Start(_ context.Context, r *runner) error {
-	if p.kubernetes.source == nil {
-		p.gossip.exportSettled.set(func(string) bool { return true }) // Nothing is exported.
+	if p.kubernetes == nil {
+		p.exportSettled.set(func(string) bool { return true }) // Nothing is exported.
 		return nil
 	}
 	p.settledChanged = [2]chan struct{}{make(chan struct{}, 1), make(chan struct{}, 1)}
@@ -56,18 +68,18 @@ func (p *exportPart) Start(_ context.Context, r *runner) error {
 	synced := make(chan struct{})
 	r.Go(func(ctx context.Context) error { p.awaitSources(ctx, synced); return nil })
 	p.exporter = clustermesh.NewExporter(clustermesh.ExporterConfig{
-		Cluster: p.cfg.info(p.node.info.ClusterID), Node: p.cfg.Node.Name, Store: p.store.client, Tables: p.tables,
-		Synced: synced, External: p.node.external, Log: p.log,
-		Tell:         p.gossip.publishNews,
+		Cluster: p.cfg.info(p.node.ClusterID), Node: p.cfg.Node.Name, Store: p.store, Tables: p.tables,
+		Synced: synced, External: p.external, Log: p.log,
+		Tell:         p.publishNews,
 		WhileLeading: p.lead,
 		KnowsBackends: func() bool {
-			return wait.IsClosed(p.kubernetes.synced) && wait.IsClosed(p.store.channels.OwnUsable())
+			return wait.IsClosed(p.kubernetesSynced) && wait.IsClosed(p.channels.OwnUsable())
 		},
 		Incarnation: func(node string) uint64 {
-			return p.gossip.member.IncarnationOf(identity.NodeName{Cluster: p.cfg.Cluster.Name, Node: node})
+			return p.gossip.IncarnationOf(identity.NodeName{Cluster: p.cfg.Cluster.Name, Node: node})
 		},
 	})
-	p.gossip.exportSettled.set(p.exporter.Settled)
+	p.exportSettled.set(p.exporter.Settled)
 
 	r.api.AddToStatus(func(s *api.Status) { s.Exporter = exporterStatus(p.exporter) })
 	r.problems.Register(p.exporter.Problems, p.exporter.LeaderProblems)
@@ -78,18 +90,18 @@ func (p *exportPart) Start(_ context.Context, r *runner) error {
 // awaitSources closes synced once the Services and their access controls are known.
 // Saved rows do not count: they may lack a control that peers already know of.
 func (p *exportPart) awaitSources(ctx context.Context, synced chan<- struct{}) {
-	if !awaitClosed(ctx, p.gatewayRows.rows.FirstListing()) {
+	if !awaitClosed(ctx, p.gatewayRows.FirstListing()) {
 		return
 	}
 
-	awaitAddresses(ctx, p.store.channels, p.node.own) // They tell which backends are stale.
+	awaitAddresses(ctx, p.channels, p.own) // They tell which backends are stale.
 
 	// Without the other nodes' addresses, their forwarders would be withdrawn.
-	if len(p.cfg.Cluster.ExternalBackendCIDRs) > 0 && !awaitClosed(ctx, p.store.channels.OwnUsable()) {
+	if len(p.cfg.Cluster.ExternalBackendCIDRs) > 0 && !awaitClosed(ctx, p.channels.OwnUsable()) {
 		return
 	}
 
-	if awaitClosed(ctx, p.kubernetes.synced) {
+	if awaitClosed(ctx, p.kubernetesSynced) {
 		close(synced)
 	}
 }
@@ -98,29 +110,29 @@ func (p *exportPart) awaitSources(ctx context.Context, synced chan<- struct{}) {
 func (p *exportPart) lead(ctx context.Context) {
 	tasks, ctx := errgroup.WithContext(ctx)
 	f := &services.Findings{
-		Tables: p.tables, View: p.services.balancer.View, Tell: p.kubernetes.source.Event, Grace: services.FindingGrace,
+		Tables: p.tables, View: p.balancer.View, Tell: p.kubernetes.Event, Grace: services.FindingGrace,
 	}
 	tasks.Go(func() error { return f.Run(ctx) })
-	tasks.Go(func() error { return p.policies.enforcer.Lead(ctx) })
-	tasks.Go(func() error { p.boot.recordShared(ctx, p.policies.enforcer.Shared); return nil })
-	tasks.Go(func() error { return p.departed.removeDeleted(ctx) })
+	tasks.Go(func() error { return p.policies.Lead(ctx) })
+	tasks.Go(func() error { p.boot.recordShared(ctx, p.policies.Shared); return nil })
+	tasks.Go(func() error { return p.removeDeletedNodes(ctx) })
 	mirror := watch.MirrorConfig{
-		View: p.services.balancer.View, Settled: p.store.channels.Settled, Report: p.exporter.SetLeaderProblems,
-		Unconfirmed: func() bool { return !p.store.client.Status().Connected },
+		View: p.balancer.View, Settled: p.channels.Settled, Report: p.exporter.SetLeaderProblems,
+		Unconfirmed: func() bool { return !p.store.Status().Connected },
 	}
-	if p.credentials.nodeAPI != nil {
-		controller := &nodeapi.Exchange{Client: p.credentials.nodeAPI, Service: watch.MirrorService}
+	if p.nodeAPI != nil {
+		controller := &nodeapi.Exchange{Client: p.nodeAPI, Service: watch.MirrorService}
 		defer controller.Close()
 		mirror.Controller = controller.Do
 	}
 	imports := mirror
 	if p.cfg.Cluster.Standby {
-		imports.Handover = p.handover.unfinished
+		imports.Handover = p.handoverUnfinished
 	}
 	mirror.Changed = p.settledChanged[0]
 	imports.Changed = p.settledChanged[1]
-	tasks.Go(func() error { return p.kubernetes.source.Mirror(ctx, mirror) })
-	tasks.Go(func() error { return p.kubernetes.source.Multicluster(ctx, imports) })
+	tasks.Go(func() error { return p.kubernetes.Mirror(ctx, mirror) })
+	tasks.Go(func() error { return p.kubernetes.Multicluster(ctx, imports) })
 	if err := tasks.Wait(); err != nil {
 		p.log.Error("failed to publish other clusters' state to Kubernetes", "error", err)
 	}

@@ -16,7 +16,7 @@ func (w WorkloadIdentityConfig) federationFiles() federation.Files {
 
 // startFederation runs a federator beside this agent's issuer.
 func (p *workloadIdentityPart) startFederation(issuer *svid.Issuer, r *runner) error {
-	cfg, err := p.cfg.WorkloadIdentity.federationFiles().Config(p.store.client)
+	cfg, err := p.cfg.WorkloadIdentity.federationFiles().Config(p.store)
 	if err == nil {
 		r.Go(federation.New(cfg, issuer).Run)
 	}

@@ -13,16 +13,18 @@ import (
 	"causeway/agent/internal/problems"
 	"causeway/agent/internal/sections"
 	"causeway/agent/internal/services"
+	"causeway/identity"
 	"causeway/tunnel/host"
+	"causeway/tunnel/vxlan"
 )
 
 // firewallPart manages the nftables rules for pods.
 type firewallPart struct {
-	cfg        Config
-	log        *slog.Logger
-	cilium     *ciliumPart
-	nodeNumber *nodeNumberPart
-	datapath   *datapathPart
+	cfg    Config
+	log    *slog.Logger
+	cilium ciliumSetup
+	self   identity.Node
+	device vxlan.Device
 
 	rules *host.Firewall
 }
@@ -35,17 +37,16 @@ func (p *firewallPart) Start(_ context.Context, r *runner) (err error) {
 	if !p.cfg.Cluster.Chained {
 		cfg.PodLinks, cfg.PodCIDRs, cfg.Exclude = pods.LinkPrefix, p.cfg.Node.PodCIDRs, p.cfg.unmasqueraded()
 	} else {
-		self := p.nodeNumber.self
 		cfg.Chained = &host.ChainedRules{
-			Node: self.Address, Ports: append(slices.Clone(p.cilium.wireGuardPorts), p.cfg.Gossip.Port,
-				p.cfg.Gossip.MeshPort), Numbered: self.Numbered(),
-			Tunnel: p.datapath.device.Name, PodSides: self.PodSides(), Shadows: shadowCIDRs(p.cfg.Cluster.ServiceCIDRs),
+			Node: p.self.Address, Ports: append(slices.Clone(p.cilium.wireGuardPorts), p.cfg.Gossip.Port,
+				p.cfg.Gossip.MeshPort), Numbered: p.self.Numbered(),
+			Tunnel: p.device.Name, PodSides: p.self.PodSides(), Shadows: shadowCIDRs(p.cfg.Cluster.ServiceCIDRs),
 		}
-		if cfg.Chained.ENIMark, err = host.PrimaryENIMark(self.Address); err != nil {
+		if cfg.Chained.ENIMark, err = host.PrimaryENIMark(p.self.Address); err != nil {
 			return err
 		}
 	}
-	cfg.PeerClients = &host.PeerClientRules{Node: p.cfg.Node.Address, Tunnel: p.datapath.device.Name}
+	cfg.PeerClients = &host.PeerClientRules{Node: p.cfg.Node.Address, Tunnel: p.device.Name}
 	if p.rules, err = host.NewFirewall(cfg); err != nil {
 		return err
 	}

@@ -8,23 +8,29 @@ import (
 	"time"
 
 	"causeway/agent/internal/flows"
+	"causeway/agent/internal/peers"
+	"causeway/agent/internal/policies"
 	"causeway/agent/internal/problems"
+	"causeway/agent/internal/services"
 	"causeway/clustermesh/table"
+	"causeway/datapath"
+	"causeway/identity"
+	"causeway/observe/flow"
 )
 
 // flowCollectorPart turns datapath events and proxy records into flow records.
 type flowCollectorPart struct {
 	noClose
-	cfg       Config
-	log       *slog.Logger
-	tables    *table.Tables
-	store     *storePart
-	datapath  *datapathPart
-	node      *nodePart
-	services  *servicesPart
-	flows     *flowsPart
-	flowSinks *flowSinksPart
-	policies  *policiesPart
+	cfg        Config
+	log        *slog.Logger
+	tables     *table.Tables
+	channels   *peers.Channels
+	bpf        *datapath.Datapath
+	node       identity.Node
+	balancer   *services.Deriver
+	flowBuffer *flow.Store
+	flowSink   func(*flow.Record)
+	policies   *policies.Policies
 
 	// collector is nil if flows are off.
 	collector *flows.Collector
@@ -34,14 +40,14 @@ type flowCollectorPart struct {
 }
 
 func (p *flowCollectorPart) Start(_ context.Context, r *runner) (err error) {
-	if p.flows.buffer == nil {
+	if p.flowBuffer == nil {
 		return nil
 	}
 	p.named = make(chan struct{})
-	p.flows.buffer.SetBehind(true)
+	p.flowBuffer.SetBehind(true)
 	p.collector, err = flows.New(flows.Config{
-		Tables: p.tables, Node: p.node.info, Policies: p.policies.enforcer, Store: p.flows.buffer,
-		Sink: p.flowSinks.add, AgentPorts: slices.DeleteFunc(
+		Tables: p.tables, Node: p.node, Policies: p.policies, Store: p.flowBuffer,
+		Sink: p.flowSink, AgentPorts: slices.DeleteFunc(
 			[]uint16{p.cfg.Gossip.Port, p.cfg.Gossip.MeshPort, p.cfg.Peering.Port, p.cfg.Transit.ClusterPort},
 			func(port uint16) bool { return port == 0 }),
 	})
@@ -58,9 +64,9 @@ func (p *flowCollectorPart) Start(_ context.Context, r *runner) (err error) {
 func (p *flowCollectorPart) readEvents(ctx context.Context) {
 	p.awaitNames(ctx)
 	close(p.named)
-	p.flows.buffer.SetBehind(false)
-	if err := p.datapath.bpf.ReadFlows(ctx, p.collector.AddEvents); err != nil {
-		p.flows.buffer.SetBehind(true)
+	p.flowBuffer.SetBehind(false)
+	if err := p.bpf.ReadFlows(ctx, p.collector.AddEvents); err != nil {
+		p.flowBuffer.SetBehind(true)
 		p.log.Error("failed to read the datapath's flow events; "+
 			"connections and drops are not recorded until the agent restarts", "error", err)
 	}
@@ -77,7 +83,7 @@ func (p *flowCollectorPart) awaitNames(ctx context.Context) {
 	defer cancel()
 	poll := time.NewTicker(20 * time.Millisecond)
 	defer poll.Stop()
-	for started := time.Now(); !p.store.channels.AllRead(started) || !p.policies.enforcer.Whole(); {
+	for started := time.Now(); !p.channels.AllRead(started) || !p.policies.Whole(); {
 		select {
 		case <-poll.C:
 		case <-ctx.Done():
@@ -85,7 +91,7 @@ func (p *flowCollectorPart) awaitNames(ctx context.Context) {
 		}
 	}
 	derived := make(chan struct{})
-	p.services.balancer.After(ctx, sync.OnceFunc(func() { close(derived) }))
+	p.balancer.After(ctx, sync.OnceFunc(func() { close(derived) }))
 	select {
 	case <-derived:
 	case <-ctx.Done():

@@ -11,7 +11,11 @@ import (
 	"time"
 
 	"causeway/agent/internal/fanout"
+	"causeway/agent/internal/history"
+	"causeway/agent/internal/peers"
 	"causeway/agent/internal/sections"
+	"causeway/agent/internal/server"
+	"causeway/clustermesh"
 	"causeway/clustermesh/peering/records"
 	"causeway/clustermesh/table"
 	"causeway/identity"
@@ -45,10 +49,11 @@ type flowsPart struct {
 	noClose
 	cfg      Config
 	tables   *table.Tables
-	store    *storePart
-	node     *nodePart
-	localAPI *localAPIPart
-	history  *historyPart
+	channels *peers.Channels
+	node     identity.Node
+	claims   *clustermesh.Claims
+	server   *server.Server
+	history  *history.Recorder
 
 	// transport reaches other agents, through the service that also delivers their queries.
 	transport callback[flowTransport]
@@ -91,15 +96,15 @@ func (p *flowsPart) Start(_ context.Context, r *runner) error {
 func (p *flowsPart) newFanout(store *flow.Store) *fanout.Mesh {
 	var readOnly func() http.Handler
 	if !p.cfg.Kubernetes.Enabled() {
-		readOnly = p.localAPI.server.ReaderAPI
+		readOnly = p.server.ReaderAPI
 	}
 	return fanout.New(fanout.Config{
 		API:  readOnly,
-		Self: p.node.info.NodeName(), Store: store, ShareRequests: p.cfg.Flows.ShareRequests,
-		Cluster: p.node.claims.Self,
+		Self: p.node.NodeName(), Store: store, ShareRequests: p.cfg.Flows.ShareRequests,
+		Cluster: p.claims.Self,
 		Nodes:   p.nodes,
 		Peers: func() (all []records.Peer) {
-			for _, c := range p.store.channels.OfPeers() {
+			for _, c := range p.channels.OfPeers() {
 				all = append(all, c.Peer())
 			}
 			return all
@@ -111,7 +116,7 @@ func (p *flowsPart) newFanout(store *flow.Store) *fanout.Mesh {
 		RTT:       func(peer string) time.Duration { return p.transport.get().RTT(peer) },
 		Transport: func() fanout.Transport { return p.transport.get() },
 
-		History:     p.history.recorder.Testimony,
+		History:     p.history.Testimony,
 		Unreachable: p.unreachable,
 	})
 }
@@ -120,7 +125,7 @@ func (p *flowsPart) newFanout(store *flow.Store) *fanout.Mesh {
 // the tunnel blocked, its agents can still be asked.
 func (p *flowsPart) unreachable(peer string) bool {
 	reach, _, known := p.tables.Reaches.Get(p.tables.DB.ReadTxn(), p.tables.Reaches.ByKey(peer))
-	channel := p.store.channels.Get(peer)
+	channel := p.channels.Get(peer)
 	return known && reach.Object.State == identity.Unreachable && channel != nil && !channel.Store.Status().Connected
 }
 

@@ -16,9 +16,9 @@ import (
 // flowSinksPart turns flow records into metrics, and exports them. The sinks outlive
 // the tasks, so that Close flushes the collector's last records.
 type flowSinksPart struct {
-	cfg   Config
-	log   *slog.Logger
-	flows *flowsPart
+	cfg        Config
+	log        *slog.Logger
+	flowBuffer *flow.Store
 
 	metrics  *flowmetrics.Metrics
 	exporter *flowexport.Exporter
@@ -35,7 +35,7 @@ func (p *flowSinksPart) Start(ctx context.Context, r *runner) (err error) {
 	if p.exporter, err = flowexport.New(cfg); err != nil {
 		return err
 	}
-	p.metrics = flowmetrics.New(cmp.Or(p.cfg.Flows.MetricSeries, flowmetrics.DefaultSeries), p.flows.buffer.Losses)
+	p.metrics = flowmetrics.New(cmp.Or(p.cfg.Flows.MetricSeries, flowmetrics.DefaultSeries), p.flowBuffer.Losses)
 	r.metrics.MustRegister(p.metrics, p.exporter)
 	r.problems.Register(p.exporter.Problems)
 

@@ -8,12 +8,17 @@ import (
 	"time"
 
 	gatewayobjects "causeway/agent/internal/gateway/objects"
+	gatewaypath "causeway/agent/internal/gateway/path"
+	gatewayrows "causeway/agent/internal/gateway/rows"
 	gatewayview "causeway/agent/internal/gateway/view"
+	"causeway/agent/internal/peers"
+	"causeway/agent/internal/policies"
 	"causeway/agent/internal/sections"
 	"causeway/agent/internal/wallclock"
 	"causeway/clustermesh/table"
 	"causeway/identity"
 	"causeway/internal/problem"
+	"causeway/kvstore"
 )
 
 // peerSyncWait is how long a new agent waits for its peers' Services before it
@@ -24,11 +29,12 @@ const peerSyncWait = 10 * time.Second
 // apply".
 type gatewayObjectsPart struct {
 	noClose
-	cfg    Config
-	log    *slog.Logger
-	clock  wallclock.Clock
-	tables *table.Tables
-	store  *storePart
+	cfg      Config
+	log      *slog.Logger
+	clock    wallclock.Clock
+	tables   *table.Tables
+	store    kvstore.Store
+	channels *peers.Channels
 
 	objects *gatewayobjects.Objects
 	started time.Time
@@ -37,7 +43,7 @@ type gatewayObjectsPart struct {
 func (p *gatewayObjectsPart) Start(_ context.Context, r *runner) error {
 	p.started = time.Now()
 	objects := gatewayobjects.New(gatewayobjects.Config{
-		Tables: p.tables, Store: p.store.client, Cluster: p.cfg.Cluster.Name, Node: p.cfg.Node.Name,
+		Tables: p.tables, Store: p.store, Cluster: p.cfg.Cluster.Name, Node: p.cfg.Node.Name,
 		Chained: p.cfg.Cluster.Chained, Kubernetes: p.cfg.Kubernetes.Enabled(), Log: p.log,
 		DNSZones: p.cfg.GlobalDNS.Zones, Ready: p.ready,
 		File: filepath.Join(p.cfg.StateDir, "gateway-objects.json"), Now: p.clock.Now,
@@ -50,7 +56,7 @@ func (p *gatewayObjectsPart) Start(_ context.Context, r *runner) error {
 // ready reports whether enough Services are known to translate the objects. It must not
 // wait for their frontends: a node without saved rows derives none until the translation.
 func (p *gatewayObjectsPart) ready() bool {
-	return p.knowsServices() && (p.store.channels.PeersApplied() || time.Since(p.started) > peerSyncWait)
+	return p.knowsServices() && (p.channels.PeersApplied() || time.Since(p.started) > peerSyncWait)
 }
 
 func (p *gatewayObjectsPart) problems() problem.List {
@@ -59,7 +65,7 @@ func (p *gatewayObjectsPart) problems() problem.List {
 
 // untranslated reports objects that wait for the Services, while the kernel may still serve those.
 func (p *gatewayObjectsPart) untranslated() problem.List {
-	if !p.objects.InUse() || p.knowsServices() || !p.store.client.Status().Connected || time.Since(p.started) < peerSyncWait {
+	if !p.objects.InUse() || p.knowsServices() || !p.store.Status().Connected || time.Since(p.started) < peerSyncWait {
 		return nil
 	}
 	return problem.List{problem.New(problem.Gateway,
@@ -71,8 +77,8 @@ func (p *gatewayObjectsPart) untranslated() problem.List {
 // knowsServices reports whether the tables have the cluster's Services. After a loss of
 // etcd, the last known ones do: it counts as synced only half a minute later.
 func (p *gatewayObjectsPart) knowsServices() bool {
-	own := p.store.channels.Own()
-	return p.store.channels.IsApplied(own.ID) && own.Follower.State().Standing().IsListed()
+	own := p.channels.Own()
+	return p.channels.IsApplied(own.ID) && own.Follower.State().Standing().IsListed()
 }
 
 // bundleEtcdTimeout keeps an unavailable etcd from delaying a support bundle.
@@ -83,19 +89,19 @@ type gatewayAPIPart struct {
 	noClose
 	cfg            Config
 	tables         *table.Tables
-	gatewayObjects *gatewayObjectsPart
-	gatewayRows    *gatewayRowsPart
-	gatewayPath    *gatewayPathPart
-	policies       *policiesPart
-	gatewayProxy   *gatewayProxyPart
+	gatewayObjects *gatewayobjects.Objects
+	gatewayRows    *gatewayrows.Rows
+	gatewayPath    *gatewaypath.Path
+	policies       *policies.Policies
+	gatewayOutage  func() string
 }
 
 func (p *gatewayAPIPart) Start(_ context.Context, r *runner) error {
-	objects := p.gatewayObjects.objects
+	objects := p.gatewayObjects
 	view := gatewayview.View{
-		Tables: p.tables, Listed: p.gatewayRows.rows.Usable, Announcements: p.gatewayPath.path.Announcements,
-		Problems: objects.Problems, Leaf: p.gatewayRows.rows.Certificates().Leaf, Outage: p.gatewayProxy.outage,
-		ExplainPolicy: p.policies.enforcer.Explain, ExplainClient: p.policies.enforcer.ExplainGatewayClient,
+		Tables: p.tables, Listed: p.gatewayRows.Usable, Announcements: p.gatewayPath.Announcements,
+		Problems: objects.Problems, Leaf: p.gatewayRows.Certificates().Leaf, Outage: p.gatewayOutage,
+		ExplainPolicy: p.policies.Explain, ExplainClient: p.policies.ExplainGatewayClient,
 		Self: identity.NodeName{Cluster: p.cfg.Cluster.Name, Node: p.cfg.Node.Name},
 	}
 

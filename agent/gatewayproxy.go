@@ -8,9 +8,16 @@ import (
 	"path/filepath"
 	"time"
 
+	gatewaypath "causeway/agent/internal/gateway/path"
+	gatewayrows "causeway/agent/internal/gateway/rows"
 	"causeway/agent/internal/peers"
+	"causeway/agent/internal/policies"
 	"causeway/agent/internal/proxy"
+	"causeway/agent/internal/services"
 	"causeway/clustermesh/table"
+	"causeway/datapath"
+	"causeway/identity"
+	"causeway/internal/companion"
 	"causeway/internal/l4"
 	"causeway/internal/problem"
 	"causeway/internal/wait"
@@ -19,37 +26,37 @@ import (
 // gatewayProxyPart supervises and configures the gateway proxy.
 type gatewayProxyPart struct {
 	noClose
-	cfg           Config
-	log           *slog.Logger
-	tables        *table.Tables
-	store         *storePart
-	companions    *companionsPart
-	datapath      *datapathPart
-	node          *nodePart
-	gatewayRows   *gatewayRowsPart
-	services      *servicesPart
-	kubernetes    *kubernetesPart
-	gatewayPath   *gatewayPathPart
-	policies      *policiesPart
-	flowCollector *flowCollectorPart
-	probes        *probesPart
+	cfg              Config
+	log              *slog.Logger
+	tables           *table.Tables
+	channels         *peers.Channels
+	gatewayGroup     *companion.Group
+	bpf              *datapath.Datapath
+	node             identity.Node
+	gatewayRows      *gatewayrows.Rows
+	balancer         *services.Deriver
+	kubernetesSynced <-chan struct{}
+	gatewayPath      *gatewaypath.Path
+	policies         *policies.Policies
+	flowCollector    *flowCollectorPart
+	roundTrips       func() map[string]time.Duration
 
 	proxies  *proxy.Proxies
 	feedGate *feedGate
 }
 
 func (p *gatewayProxyPart) Start(_ context.Context, r *runner) error {
-	cfg, err := p.cfg.proxyConfig(p.datapath.bpf, p.flowCollector)
+	cfg, err := p.cfg.proxyConfig(p.bpf, p.flowCollector)
 	if err != nil {
 		return err
 	}
 	cfg.Gateway, cfg.Dir, cfg.Agent = true, p.cfg.gatewayDir(), proxy.GatewayFeedSocket(p.cfg.gatewayDir())
-	cfg.Changed = p.gatewayPath.path.SetServing
-	cfg.Group = p.companions.gateway
-	if p.proxies, err = proxy.New(cfg, p.datapath.bpf.Gateway(), p.wanted, p.log); err != nil {
+	cfg.Changed = p.gatewayPath.SetServing
+	cfg.Group = p.gatewayGroup
+	if p.proxies, err = proxy.New(cfg, p.bpf.Gateway(), p.wanted, p.log); err != nil {
 		return err
 	}
-	p.feedGate = &feedGate{channels: p.store.channels}
+	p.feedGate = &feedGate{channels: p.channels}
 
 	r.problems.Register(func() problem.List {
 		if why := p.blocked(); why != "" {
@@ -72,7 +79,7 @@ func (p *gatewayProxyPart) wanted() (bool, <-chan struct{}) {
 	gateways, changed := p.tables.Gateways.AllWatch(p.tables.DB.ReadTxn())
 	for row := range gateways {
 		if row.Object.Serves(l4.TCP) {
-			return p.gatewayRows.rows.Whole(), changed
+			return p.gatewayRows.Whole(), changed
 		}
 	}
 	return false, changed
@@ -81,12 +88,12 @@ func (p *gatewayProxyPart) wanted() (bool, <-chan struct{}) {
 // blocked explains why a proxy that is needed cannot start, or returns "".
 func (p *gatewayProxyPart) blocked() string {
 	var missing string
-	switch rows := p.gatewayRows.rows; {
+	switch rows := p.gatewayRows; {
 	case p.proxies.Serving():
 		return ""
 	case rows.Restored() && !rows.Whole():
 		missing = "etcd has the gateway's configuration"
-	case !p.policies.enforcer.Loaded():
+	case !p.policies.Loaded():
 		missing = "the agent has read the network policies"
 	default:
 		return ""
@@ -115,25 +122,25 @@ func (p *gatewayProxyPart) serveFeed(ctx context.Context, r *runner) error {
 		return nil
 	}
 	started := time.Now()
-	self := proxy.GatewaySelf(p.node.info)
+	self := proxy.GatewaySelf(p.node)
 	self.Flows = p.cfg.Flows.On()
 	feed := &proxy.Feed{
-		Gateway: true, Tables: p.tables, Certificates: p.gatewayRows.rows.Certificates(),
-		Self: self, RTTs: p.probes.roundTrips, Derived: p.services.balancer.After, Readers: &p.proxies.Readers,
-		Policies: p.policies.enforcer.NewGatewayFeed,
+		Gateway: true, Tables: p.tables, Certificates: p.gatewayRows.Certificates(),
+		Self: self, RTTs: p.roundTrips, Derived: p.balancer.After, Readers: &p.proxies.Readers,
+		Policies: p.policies.NewGatewayFeed,
 		Ready: func(derived bool) bool {
-			if !p.policies.enforcer.Loaded() {
+			if !p.policies.Loaded() {
 				return false // A new proxy would admit the clients that they deny.
 			}
 
 			// Without the Services, a new proxy is better than none, but it must not
 			// replace one that has them.
-			services := wait.IsClosed(p.kubernetes.synced) || (!p.proxies.Serving() && time.Since(started) > peers.PeersGrace)
-			return services && p.gatewayRows.rows.Whole() && p.feedGate.isOpen(p.proxies, derived, started)
+			services := wait.IsClosed(p.kubernetesSynced) || (!p.proxies.Serving() && time.Since(started) > peers.PeersGrace)
+			return services && p.gatewayRows.Whole() && p.feedGate.isOpen(p.proxies, derived, started)
 		},
 		// The restored rows have no certificates, so the proxy must keep its own.
 		Partial: func() bool {
-			return p.gatewayRows.rows.Restored() && wait.IsClosed(p.kubernetes.synced) && p.store.channels.AllUsable(started)
+			return p.gatewayRows.Restored() && wait.IsClosed(p.kubernetesSynced) && p.channels.AllUsable(started)
 		},
 	}
 	return feed.Serve(ctx, listener)

@@ -5,9 +5,11 @@ import (
 	"log/slog"
 	"path/filepath"
 
+	gatewayobjects "causeway/agent/internal/gateway/objects"
 	gatewayrows "causeway/agent/internal/gateway/rows"
 	"causeway/clustermesh/table"
 	"causeway/internal/problem"
+	"causeway/kvstore"
 	"causeway/lb/routing/notices"
 )
 
@@ -18,20 +20,20 @@ type gatewayRowsPart struct {
 	cfg            Config
 	log            *slog.Logger
 	tables         *table.Tables
-	store          *storePart
+	store          kvstore.Store
 	lastKnown      *lastKnownPart
-	gatewayObjects *gatewayObjectsPart
+	gatewayObjects *gatewayobjects.Objects
 
 	rows *gatewayrows.Rows
 }
 
 func (p *gatewayRowsPart) Start(_ context.Context, r *runner) error {
 	cfg := gatewayrows.Config{
-		Tables: p.tables, Store: p.store.client, File: filepath.Join(p.cfg.StateDir, "gateway-rows.json"),
+		Tables: p.tables, Store: p.store, File: filepath.Join(p.cfg.StateDir, "gateway-rows.json"),
 		Journal: p.lastKnown.open("gateway"), Changed: r.reconcilers.Prune, Log: p.log,
 	}
 	if !p.cfg.Kubernetes.Enabled() {
-		cfg.AwaitSource = p.gatewayObjects.objects.AwaitTranslated
+		cfg.AwaitSource = p.gatewayObjects.AwaitTranslated
 	}
 
 	p.rows = gatewayrows.New(cfg)
@@ -40,7 +42,7 @@ func (p *gatewayRowsPart) Start(_ context.Context, r *runner) error {
 	if p.cfg.Kubernetes.Enabled() {
 		var fromController notices.Reader
 		r.problems.Register(fromController.Problems)
-		r.Go(infallible(func(ctx context.Context) { fromController.Run(ctx, p.store.client) }))
+		r.Go(infallible(func(ctx context.Context) { fromController.Run(ctx, p.store) }))
 	}
 	return p.rows.Restore()
 }

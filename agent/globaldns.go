@@ -11,9 +11,13 @@ import (
 	"time"
 
 	"causeway/agent/internal/dnsfeed"
+	"causeway/agent/internal/peers"
+	"causeway/clustermesh/gossip"
 	"causeway/clustermesh/table"
+	"causeway/internal/companion"
 	"causeway/internal/validate"
 	"causeway/internal/wait"
+	"causeway/kvstore"
 	"causeway/lb/globaldns"
 	"causeway/lb/l7"
 	"causeway/observe/api"
@@ -23,13 +27,14 @@ import (
 // node's DNS server.
 type globalDNSPart struct {
 	noClose
-	cfg        Config
-	log        *slog.Logger
-	tables     *table.Tables
-	store      *storePart
-	companions *companionsPart
-	kubernetes *kubernetesPart
-	gossip     *gossipPart
+	cfg              Config
+	log              *slog.Logger
+	tables           *table.Tables
+	store            kvstore.Store
+	channels         *peers.Channels
+	dnsGroup         *companion.Group
+	kubernetesSynced <-chan struct{}
+	gossip           *gossip.Gossip
 
 	// feed is nil while global DNS is disabled.
 	feed *dnsfeed.Feed
@@ -47,16 +52,15 @@ func (p *globalDNSPart) Start(_ context.Context, r *runner) error {
 		return err
 	}
 	g := p.cfg.GlobalDNS
-	channels := p.store.channels
 	started := time.Now()
 	cfg := dnsfeed.Config{
-		Cluster: p.cfg.Cluster.Name, Node: p.cfg.Node.Name, Tables: p.tables, Store: p.store.client, Dir: dir,
-		Zones: g.Zones, NameServerPeers: g.NameServerPeers, Listen: p.cfg.dnsListen(), Group: p.companions.dns,
-		Synced:      channels.OwnUsable(),
-		PeersSynced: channels.PeersUsable,
+		Cluster: p.cfg.Cluster.Name, Node: p.cfg.Node.Name, Tables: p.tables, Store: p.store, Dir: dir,
+		Zones: g.Zones, NameServerPeers: g.NameServerPeers, Listen: p.cfg.dnsListen(), Group: p.dnsGroup,
+		Synced:      p.channels.OwnUsable(),
+		PeersSynced: p.channels.PeersUsable,
 		BackendsKnown: func() bool {
-			return wait.IsClosed(channels.OwnSynced()) && wait.IsClosed(p.kubernetes.synced) &&
-				(channels.PeersUsable() || time.Since(started) > peerSyncWait)
+			return wait.IsClosed(p.channels.OwnSynced()) && wait.IsClosed(p.kubernetesSynced) &&
+				(p.channels.PeersUsable() || time.Since(started) > peerSyncWait)
 		},
 		BusyPorts: p.busyPorts, Log: p.log.With("from", "global-dns"),
 	}
@@ -88,7 +92,7 @@ func (p *globalDNSPart) Start(_ context.Context, r *runner) error {
 
 func (p *globalDNSPart) busyPorts() map[string][]uint16 {
 	busy := map[string][]uint16{}
-	for node, r := range p.gossip.member.Readinesses() {
+	for node, r := range p.gossip.Readinesses() {
 		if r != nil && len(r.BusyPorts) > 0 {
 			busy[node] = r.BusyPorts
 		}

@@ -2,6 +2,7 @@ package agent
 
 import (
 	"context"
+	"crypto/ed25519"
 	"errors"
 	"io/fs"
 	"log/slog"
@@ -13,14 +14,19 @@ import (
 
 	"github.com/cilium/statedb"
 
+	gatewaypath "causeway/agent/internal/gateway/path"
 	"causeway/agent/internal/gossipapi"
 	"causeway/agent/internal/keyring"
 	"causeway/agent/internal/liveness"
+	"causeway/agent/internal/outages"
+	"causeway/agent/internal/peers"
 	"causeway/agent/internal/statefile"
 	"causeway/clustermesh"
 	"causeway/clustermesh/gossip"
+	"causeway/clustermesh/peering"
 	"causeway/clustermesh/table"
 	"causeway/clustermesh/visibility"
+	"causeway/datapath"
 	"causeway/identity"
 	"causeway/internal/codec"
 	"causeway/internal/problem"
@@ -38,10 +44,13 @@ type gossipPart struct {
 	log         *slog.Logger
 	tables      *table.Tables
 	refusals    *table.Refusals
-	store       *storePart
-	node        *nodePart
-	gatewayPath *gatewayPathPart
-	probes      *probesPart
+	store       kvstore.Store
+	channels    *peers.Channels
+	node        identity.Node
+	signingKey  ed25519.PrivateKey
+	gatewayPath *gatewaypath.Path
+	echo        *datapath.Echo
+	linkDown    func(cluster string) bool
 
 	// exportSettled reports whether etcd has an entry that this node has gossiped as
 	// the cluster's exporter.
@@ -60,7 +69,7 @@ type gossipPart struct {
 func (p *gossipPart) Start(_ context.Context, r *runner) (err error) {
 	r.require(&p.exportSettled)
 
-	p.self = p.node.info.NodeName()
+	p.self = p.node.NodeName()
 	tables := liveness.Tables{DB: p.tables.DB, Liveness: p.tables.Liveness, Reaches: p.tables.Reaches}
 	p.liveness = liveness.NewWriter(tables, p.self)
 	p.complete = make(chan struct{}, 1)
@@ -73,9 +82,9 @@ func (p *gossipPart) Start(_ context.Context, r *runner) (err error) {
 	drained := err == nil
 	p.member, err = gossip.New(gossip.Config{
 		Self: p.self, Address: p.cfg.Node.Address, Port: c.Port, MeshPort: c.MeshPort, Mesh: c.Mesh, KeyFile: c.KeyFile,
-		SigningKey: p.node.signingKey, Incarnation: p.node.info.Incarnation, Draining: drained,
-		Readiness: new(p.gatewayPath.path.InitialReadiness()), ReadinessChanged: p.gatewayPath.path.Reelect,
-		Echo: p.probes.echo.Send, LinkDown: p.probes.linkDown,
+		SigningKey: p.signingKey, Incarnation: p.node.Incarnation, Draining: drained,
+		Readiness: new(p.gatewayPath.InitialReadiness()), ReadinessChanged: p.gatewayPath.Reelect,
+		Echo: p.echo.Send, LinkDown: p.linkDown,
 		Deliver: p.deliver, Settled: p.settled, Known: p.known, Changed: p.liveness.SetGossip,
 		OwnView: p.liveness.Row, Shows: p.shows,
 		RingChanged: func(gossip.Ring) { wakeUp(p.ringChanged) }, Dialer: etcd.NewDialer(),
@@ -90,7 +99,7 @@ func (p *gossipPart) Start(_ context.Context, r *runner) (err error) {
 		p.member.SetSealSecret(secret)
 	}
 	r.Go(p.member.Run, p.follow)
-	r.Go(func(ctx context.Context) error { return p.gatewayPath.path.Run(ctx, p.member) })
+	r.Go(func(ctx context.Context) error { return p.gatewayPath.Run(ctx, p.member) })
 	return nil
 }
 
@@ -100,7 +109,7 @@ func (p *gossipPart) problems() problem.List {
 
 // follower returns the follower of a cluster, or nil if it is not watched.
 func (p *gossipPart) follower(cluster string) *clustermesh.Follower {
-	if c := p.store.channels.Get(cluster); c != nil {
+	if c := p.channels.Get(cluster); c != nil {
 		return c.Follower
 	}
 	return nil
@@ -209,7 +218,7 @@ func (p *gossipPart) settled(e gossip.Entry) bool {
 		row, _, ok := p.tables.Publications.Get(p.tables.DB.ReadTxn(),
 			p.tables.Publications.ByKey(kvstore.Prefix+e.Key))
 		if !ok { // Until etcd is back, only gossip has the withdrawal.
-			return p.store.client.Status().Connected
+			return p.store.Status().Connected
 		}
 		return row.Status().Kind == table.Done
 	}
@@ -261,15 +270,16 @@ func (p *gossipPart) drain(on bool) (notified int, err error) {
 // keyringPart keeps this node's gossip keyring in sync with the one in etcd.
 type keyringPart struct {
 	noClose
-	log    *slog.Logger
-	store  *storePart
-	gossip *gossipPart
+	log         *slog.Logger
+	store       kvstore.Store
+	gossip      *gossip.Gossip
+	ringChanged chan struct{}
 
 	syncer *keyring.Syncer
 }
 
 func (p *keyringPart) Start(_ context.Context, r *runner) error {
-	p.syncer = &keyring.Syncer{Store: p.store.client, Member: p.gossip.member, Changed: p.gossip.ringChanged, Log: p.log}
+	p.syncer = &keyring.Syncer{Store: p.store, Member: p.gossip, Changed: p.ringChanged, Log: p.log}
 	r.problems.Register(p.syncer.Problems)
 	r.Go(p.syncer.Run)
 	return nil
@@ -278,16 +288,18 @@ func (p *keyringPart) Start(_ context.Context, r *runner) error {
 // gossipAPIPart serves the members, the drain of this node and the gossip keys.
 type gossipAPIPart struct {
 	noClose
-	tables  *table.Tables
-	gossip  *gossipPart
-	outages *outagesPart
-	peering *peeringPart
+	tables        *table.Tables
+	node          identity.Node
+	gossip        *gossip.Gossip
+	drainNode     func(on bool) (notified int, err error)
+	outageMonitor *outages.Monitor
+	peering       *peering.Service
 }
 
 func (p *gossipAPIPart) Start(_ context.Context, r *runner) error {
 	gossipAPI := &gossipapi.API{
-		Tables: p.tables, Self: p.gossip.self, Overview: p.gossip.member.Overview, Drain: p.gossip.drain,
-		Unreachable: p.outages.monitor.List, ChangeKeys: p.peering.service.Keys.Change,
+		Tables: p.tables, Self: p.node.NodeName(), Overview: p.gossip.Overview, Drain: p.drainNode,
+		Unreachable: p.outageMonitor.List, ChangeKeys: p.peering.Keys.Change,
 	}
 	gossipAPI.Register(&r.api)
 	return nil

@@ -12,8 +12,10 @@ import (
 	"time"
 
 	"causeway/agent/internal/handover"
+	"causeway/agent/internal/services"
 	"causeway/agent/internal/statefile"
 	"causeway/clustermesh/table"
+	"causeway/datapath"
 	"causeway/internal/cilium"
 	"causeway/internal/problem"
 	"causeway/internal/wait"
@@ -25,12 +27,13 @@ import (
 // ClusterMesh.
 type handoverPart struct {
 	noClose
-	cfg        Config
-	log        *slog.Logger
-	tables     *table.Tables
-	datapath   *datapathPart
-	services   *servicesPart
-	kubernetes *kubernetesPart
+	cfg              Config
+	log              *slog.Logger
+	tables           *table.Tables
+	bpf              *datapath.Datapath
+	balancer         *services.Deriver
+	kubernetes       *watch.Source
+	kubernetesSynced <-chan struct{}
 
 	// sawMesh is set once ClusterMesh's API server is seen. With an external etcd, it has none.
 	sawMesh atomic.Bool
@@ -61,7 +64,7 @@ func (p *handoverPart) Start(_ context.Context, r *runner) error {
 	r.api.AddToStatus(func(s *api.Status) { s.Migration = p.stage() })
 	r.api.AddRoute("GET "+api.PathHandover, p.serveReport)
 	r.problems.Register(p.problems)
-	r.Go(func(ctx context.Context) error { return watch.FollowHandover(ctx, p.kubernetes.source, p.set) })
+	r.Go(func(ctx context.Context) error { return watch.FollowHandover(ctx, p.kubernetes, p.set) })
 	return p.apply(state)
 }
 
@@ -77,10 +80,10 @@ func (p *handoverPart) set(text string) {
 }
 
 func (p *handoverPart) apply(state cilium.Handover) error {
-	if err := p.datapath.bpf.Tunnels().SetHandover(state.All, state.Finished); err != nil {
+	if err := p.bpf.Tunnels().SetHandover(state.All, state.Finished); err != nil {
 		return err
 	}
-	p.services.balancer.SetHandover(state)
+	p.balancer.SetHandover(state)
 	p.log.Info("applying the handover from ClusterMesh", "stage", state.Stage())
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -109,7 +112,7 @@ func (p *handoverPart) stage() string {
 }
 
 func (p *handoverPart) serveReport(w http.ResponseWriter, _ *http.Request) {
-	if !wait.IsClosed(p.kubernetes.synced) {
+	if !wait.IsClosed(p.kubernetesSynced) {
 		api.Answer(w, nil, api.Unavailable("the agent has not listed the Services yet"))
 		return
 	}
@@ -124,11 +127,11 @@ func (p *handoverPart) problems() problem.List {
 		return problem.List{problem.New(problem.PodNetwork,
 			"the migration stays at stage %s: %v", state.Stage(), err)}
 	}
-	if state.Finished || !wait.IsClosed(p.kubernetes.synced) {
+	if state.Finished || !wait.IsClosed(p.kubernetesSynced) {
 		return nil
 	}
 	return slices.Concat(p.missingMesh(), handover.UnreachablePeers(p.tables),
-		p.ports.Problems(p.datapath.bpf.Tunnels().UnreservedPorts(), time.Now()))
+		p.ports.Problems(p.bpf.Tunnels().UnreservedPorts(), time.Now()))
 }
 
 func (p *handoverPart) missingMesh() problem.List {

@@ -8,8 +8,10 @@ import (
 	"time"
 
 	"causeway/agent/internal/history"
+	"causeway/agent/internal/peers"
 	"causeway/agent/internal/proxy"
 	"causeway/agent/internal/sections"
+	"causeway/agent/internal/services"
 	"causeway/agent/internal/wallclock"
 	"causeway/clustermesh/table"
 	"causeway/identity"
@@ -26,8 +28,8 @@ type historyPart struct {
 	log        *slog.Logger
 	clock      wallclock.Clock
 	tables     *table.Tables
-	services   *servicesPart
-	kubernetes *kubernetesPart
+	balancer   *services.Deriver
+	kubernetes *watch.Source
 
 	recorder *history.Recorder
 }
@@ -35,9 +37,9 @@ type historyPart struct {
 func (p *historyPart) Start(_ context.Context, r *runner) error {
 	cfg := history.Config{
 		Tables: p.tables, Self: identity.NodeName{Cluster: p.cfg.Cluster.Name, Node: p.cfg.Node.Name},
-		File: filepath.Join(p.cfg.StateDir, "history.json"), View: p.services.balancer.View, Now: p.clock.Now, Log: p.log,
+		File: filepath.Join(p.cfg.StateDir, "history.json"), View: p.balancer.View, Now: p.clock.Now, Log: p.log,
 	}
-	if p.kubernetes.source != nil {
+	if p.kubernetes != nil {
 		cfg.Announce = p.announce
 	}
 	p.recorder = history.New(cfg)
@@ -81,7 +83,7 @@ func (p *historyPart) announce(e api.Event) {
 	if e.ByProxy {
 		occurrence = occurrence.Truncate(time.Minute)
 	}
-	p.kubernetes.source.Occurrence(lb.ParseName(e.Service), watch.Occurrence{
+	p.kubernetes.Occurrence(lb.ParseName(e.Service), watch.Occurrence{
 		Kind: kind, Reason: reason, Message: e.Describe(), At: e.At, ID: occurrence.Format(time.RFC3339Nano),
 	})
 }
@@ -89,20 +91,20 @@ func (p *historyPart) announce(e api.Event) {
 // recordingPart records new events, from the tables and from the proxies.
 type recordingPart struct {
 	noClose
-	store   *storePart
-	history *historyPart
-	l7Proxy *l7ProxyPart
+	channels  *peers.Channels
+	history   *history.Recorder
+	proxyView *proxy.View
 }
 
 func (p *recordingPart) Start(_ context.Context, r *runner) error {
-	view := p.l7Proxy.view
+	view := p.proxyView
 	proxies := history.Proxies{Shares: proxiedPorts(view), Failing: func() bool { return len(view.Failovers()) > 0 }}
 
 	r.Go(func(ctx context.Context) error {
-		if !p.store.channels.AwaitUsable(ctx, time.Now()) {
+		if !p.channels.AwaitUsable(ctx, time.Now()) {
 			return nil
 		}
-		return p.history.recorder.Run(ctx, proxies)
+		return p.history.Run(ctx, proxies)
 	})
 	return nil
 }

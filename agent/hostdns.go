@@ -9,7 +9,11 @@ import (
 	"time"
 
 	"causeway/agent/host/hostdns"
+	"causeway/agent/internal/peers"
+	"causeway/agent/internal/services"
 	"causeway/clustermesh/table"
+	"causeway/identity"
+	"causeway/internal/companion"
 	"causeway/internal/wait"
 	"causeway/lb/l7"
 )
@@ -20,13 +24,13 @@ const hostDNSName = "host-dns"
 // hostDNSPart serves Service names to the host and its containers.
 type hostDNSPart struct {
 	noClose
-	cfg        Config
-	log        *slog.Logger
-	tables     *table.Tables
-	store      *storePart
-	companions *companionsPart
-	node       *nodePart
-	services   *servicesPart
+	cfg          Config
+	log          *slog.Logger
+	tables       *table.Tables
+	channels     *peers.Channels
+	hostDNSGroup *companion.Group
+	node         identity.Node
+	balancer     *services.Deriver
 }
 
 func (p *hostDNSPart) Start(ctx context.Context, r *runner) error {
@@ -41,14 +45,13 @@ func (p *hostDNSPart) Start(ctx context.Context, r *runner) error {
 		return nil
 	}
 	started := time.Now()
-	channels := p.store.channels
 	cfg := hostdns.Config{
-		Node: p.node.info, Domain: p.cfg.HostDNS.domain(), Manual: p.cfg.HostDNS.Manual,
-		Tables: p.tables, View: p.services.balancer.View, Dir: dir, Group: p.companions.hostDNS, Log: p.log,
+		Node: p.node, Domain: p.cfg.HostDNS.domain(), Manual: p.cfg.HostDNS.Manual,
+		Tables: p.tables, View: p.balancer.View, Dir: dir, Group: p.hostDNSGroup, Log: p.log,
 		Ready: func() bool {
-			return wait.IsClosed(channels.OwnUsable()) && (channels.PeersUsable() || time.Since(started) > peerSyncWait)
+			return wait.IsClosed(p.channels.OwnUsable()) && (p.channels.PeersUsable() || time.Since(started) > peerSyncWait)
 		},
-		Complete: channels.PeersUsable,
+		Complete: p.channels.PeersUsable,
 	}
 	if cfg.Program, err = os.Executable(); err != nil {
 		return fmt.Errorf("locate this binary to run the DNS server: %w", err)
@@ -56,7 +59,7 @@ func (p *hostDNSPart) Start(ctx context.Context, r *runner) error {
 	if cfg.Build, err = l7.BuildID(); err != nil {
 		return err
 	}
-	p.services.balancer.EnableSyntheticIPs(hostdns.SyntheticCIDR, filepath.Join(dir, "stand-ins.json"))
+	p.balancer.EnableSyntheticIPs(hostdns.SyntheticCIDR, filepath.Join(dir, "stand-ins.json"))
 	manager := hostdns.New(cfg)
 	r.Go(infallible(manager.Run))
 	r.problems.Register(manager.Problems)

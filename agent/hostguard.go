@@ -8,6 +8,7 @@ import (
 
 	"causeway/agent/host/hostdns"
 	"causeway/datapath"
+	"causeway/identity"
 	"causeway/observe/api"
 	"causeway/tunnel/host"
 	"causeway/tunnel/underlay"
@@ -18,9 +19,9 @@ const forwardingSuffix = ".forwarding"
 
 // hostGuardPart keeps a joined host as closed to other machines as it was.
 type hostGuardPart struct {
-	cfg        Config
-	nodeNumber *nodeNumberPart
-	underlay   *underlayPart
+	cfg      Config
+	self     identity.Node
+	underlay underlayLink
 
 	// guard is nil unless the host has joined.
 	guard *host.HostGuard
@@ -32,9 +33,8 @@ func (p *hostGuardPart) Start(context.Context, *runner) (err error) {
 		return nil
 	}
 
-	self := p.nodeNumber.self
 	p.guard, err = host.NewHostGuard(host.HostGuardConfig{
-		Underlay: p.underlay.index, IPv6: self.HasIPv6(), File: p.cfg.Socket + forwardingSuffix,
+		Underlay: p.underlay.index, IPv6: p.self.HasIPv6(), File: p.cfg.Socket + forwardingSuffix,
 		Internal: slices.Concat(p.cfg.Node.PodCIDRs, hostdns.InternalCIDRs()), Routed: p.cfg.routedToPods(),
 	})
 	if err != nil {

@@ -6,8 +6,13 @@ import (
 	"path/filepath"
 
 	"causeway/agent/internal/hostservices"
+	"causeway/agent/internal/peers"
+	"causeway/agent/internal/pods"
 	"causeway/agent/internal/problems"
+	"causeway/agent/internal/services"
 	"causeway/clustermesh/table"
+	"causeway/identity"
+	"causeway/kvstore"
 )
 
 // hostServicesPart makes the host's own servers backends.
@@ -16,19 +21,20 @@ type hostServicesPart struct {
 	cfg      Config
 	log      *slog.Logger
 	tables   *table.Tables
-	store    *storePart
-	node     *nodePart
-	services *servicesPart
-	pods     *podsPart
+	store    kvstore.Store
+	channels *peers.Channels
+	node     identity.Node
+	declarer *services.Declarer
+	pods     *pods.Pods
 }
 
 func (p *hostServicesPart) Start(_ context.Context, r *runner) error {
 	manager, err := hostservices.New(hostservices.Config{
-		Node: p.node.info, Tables: p.tables, Pods: p.pods.manager, Services: p.services.declarer, Log: p.log,
-		Synced:      p.store.channels.Own().IsRead,
-		Connected:   func() bool { return p.store.client.Status().Connected },
-		Held:        func() bool { return p.store.channels.Own().Follower.State().Held > 0 },
-		PeersSynced: p.store.channels.PeersSynced,
+		Node: p.node, Tables: p.tables, Pods: p.pods, Services: p.declarer, Log: p.log,
+		Synced:      p.channels.Own().IsRead,
+		Connected:   func() bool { return p.store.Status().Connected },
+		Held:        func() bool { return p.channels.Own().Follower.State().Held > 0 },
+		PeersSynced: p.channels.PeersSynced,
 		File:        filepath.Join(p.cfg.StateDir, "host-services.json"),
 	})
 	if err != nil {

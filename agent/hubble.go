@@ -16,6 +16,7 @@ import (
 	"causeway/identity/pki"
 	"causeway/internal/version"
 	"causeway/observe/api"
+	"causeway/observe/flow"
 	"causeway/observe/hubble"
 )
 
@@ -25,18 +26,19 @@ const noHubbleSocket = "none"
 // hubblePart serves Hubble's API on the configured listeners.
 type hubblePart struct {
 	noClose
-	cfg     Config
-	clock   wallclock.Clock
-	flows   *flowsPart
-	peering *peeringPart
+	cfg          Config
+	clock        wallclock.Clock
+	observer     flow.Observer
+	peering      *peering.Service
+	serverSigner pki.Signer
 }
 
 func (p *hubblePart) Start(_ context.Context, r *runner) error {
 	s := hubble.Server{
-		Flows: p.flows.observer, Name: p.cfg.Cluster.Name + "/" + p.cfg.Node.Name, Version: version.Current(),
+		Flows: p.observer, Name: p.cfg.Cluster.Name + "/" + p.cfg.Node.Name, Version: version.Current(),
 	}
 	mtls := &pki.ServerTLS{
-		Authority: p.peering.service.Authority, Sign: p.peering.serverSigner(), User: "hubble",
+		Authority: p.peering.Authority, Sign: p.serverSigner, User: "hubble",
 		Clients: []string{pki.UserHubble}, Now: p.clock.Now,
 		Hosts: append(proxy.XDSHosts(p.cfg.Node.Address, p.cfg.Hubble.Listen),
 			peering.HubbleServerName, peering.HubbleRelayNames),

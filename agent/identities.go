@@ -6,9 +6,11 @@ import (
 	"log/slog"
 	"time"
 
+	"causeway/agent/internal/pods"
 	"causeway/clustermesh"
 	"causeway/clustermesh/table"
 	"causeway/identity"
+	"causeway/kvstore"
 	"causeway/observe/api"
 )
 
@@ -27,8 +29,8 @@ type identitiesPart struct {
 	cfg       Config
 	log       *slog.Logger
 	tables    *table.Tables
-	clusterID *clusterIDPart
-	store     *storePart
+	store     kvstore.Store
+	clusterID identity.ClusterID
 
 	allocator *identity.Allocator
 	// used is the number of the cluster's identities at a revision of their table.
@@ -37,7 +39,7 @@ type identitiesPart struct {
 }
 
 func (p *identitiesPart) Start(_ context.Context, r *runner) error {
-	p.allocator = identity.NewAllocator(p.store.client, p.cfg.Cluster.Name, p.clusterID.id, p.cfg.Node.Name, p.log)
+	p.allocator = identity.NewAllocator(p.store, p.cfg.Cluster.Name, p.clusterID, p.cfg.Node.Name, p.log)
 	r.ReportResources(p.usage)
 	return nil
 }
@@ -48,9 +50,9 @@ func (p *identitiesPart) usage() []api.ResourceUsage {
 	if revision := identities.Revision(txn); revision != p.revision {
 		p.used = 0
 		p.revision = revision
-		first := fmt.Sprintf("%08d", identity.Compose(p.clusterID.id, 0))
+		first := fmt.Sprintf("%08d", identity.Compose(p.clusterID, 0))
 		for row := range identities.LowerBound(txn, identities.ByKey(first)) {
-			if row.Object.Number.Cluster() != p.clusterID.id {
+			if row.Object.Number.Cluster() != p.clusterID {
 				break
 			}
 			p.used++
@@ -66,10 +68,10 @@ func (p *identitiesPart) usage() []api.ResourceUsage {
 // renumbers the pods whose identity has changed.
 type identityRenewalPart struct {
 	noClose
-	log        *slog.Logger
-	roster     *clustermesh.Roster
-	identities *identitiesPart
-	pods       *podsPart
+	log       *slog.Logger
+	roster    *clustermesh.Roster
+	allocator *identity.Allocator
+	pods      *pods.Pods
 }
 
 func (p *identityRenewalPart) Start(_ context.Context, r *runner) error {
@@ -85,12 +87,12 @@ func (p *identityRenewalPart) run(ctx context.Context) error {
 	sweep := time.NewTicker(sweepInterval)
 	defer sweep.Stop()
 	for {
-		changes, err := p.identities.allocator.Reconcile(ctx)
+		changes, err := p.allocator.Reconcile(ctx)
 		if err != nil && ctx.Err() == nil {
 			p.log.Debug("failed to confirm identities; will retry", "error", err)
 		}
 		for _, change := range changes {
-			if err := p.pods.manager.Renumber(change); err != nil {
+			if err := p.pods.Renumber(change); err != nil {
 				p.log.Error("failed to apply the endpoints' new identity",
 					"labels", change.Labels, "error", err)
 			}
@@ -101,7 +103,7 @@ func (p *identityRenewalPart) run(ctx context.Context) error {
 			if p.roster.Rank() > 0 {
 				continue
 			}
-			if _, err := p.identities.allocator.Sweep(ctx); err != nil && ctx.Err() == nil {
+			if _, err := p.allocator.Sweep(ctx); err != nil && ctx.Err() == nil {
 				p.log.Debug("failed to collect unused identities; will retry", "error", err)
 			}
 		case <-ctx.Done():

@@ -5,6 +5,9 @@ import (
 	"log/slog"
 
 	"causeway/agent/internal/inspectkeys"
+	"causeway/identity/nodeapi"
+	"causeway/k8s/watch"
+	"causeway/kvstore"
 	"causeway/policy/inspection"
 	"causeway/policy/inspection/keyservice"
 )
@@ -12,11 +15,11 @@ import (
 // inspectionPart gets the keys for TLS inspection.
 type inspectionPart struct {
 	noClose
-	cfg         Config
-	log         *slog.Logger
-	credentials *credentialsPart
-	store       *storePart
-	kubernetes  *kubernetesPart
+	cfg        Config
+	log        *slog.Logger
+	nodeAPI    *nodeapi.Client
+	store      kvstore.Store
+	kubernetes *watch.Source
 
 	keys *inspectkeys.Keyring
 	// secrets is nil with Kubernetes.
@@ -26,11 +29,11 @@ type inspectionPart struct {
 func (p *inspectionPart) Start(_ context.Context, r *runner) error {
 	var source inspection.Source
 	switch {
-	case p.kubernetes.source == nil:
-		p.secrets = &inspectkeys.Store{Etcd: p.store.client, Cluster: p.cfg.Cluster.Name, Node: p.cfg.Node.Name}
+	case p.kubernetes == nil:
+		p.secrets = &inspectkeys.Store{Etcd: p.store, Cluster: p.cfg.Cluster.Name, Node: p.cfg.Node.Name}
 		source = p.secrets
-	case p.credentials.nodeAPI != nil:
-		source = keyservice.Client{Conn: p.credentials.nodeAPI}
+	case p.nodeAPI != nil:
+		source = keyservice.Client{Conn: p.nodeAPI}
 	}
 	p.keys = inspectkeys.New(source, p.log)
 	r.Go(infallible(p.keys.Run))

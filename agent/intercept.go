@@ -9,11 +9,14 @@ import (
 	"time"
 
 	"causeway/agent/internal/intercept"
+	"causeway/agent/internal/peers"
+	"causeway/clustermesh"
 	"causeway/clustermesh/table"
 	"causeway/datapath"
 	"causeway/identity"
 	"causeway/internal/problem"
 	"causeway/internal/wait"
+	"causeway/k8s/watch"
 	"causeway/tunnel/underlay"
 )
 
@@ -63,10 +66,12 @@ type interceptPart struct {
 	noClose
 	cfg        Config
 	tables     *table.Tables
-	store      *storePart
-	datapath   *datapathPart
-	node       *nodePart
-	kubernetes *kubernetesPart
+	channels   *peers.Channels
+	bpf        *datapath.Datapath
+	node       identity.Node
+	claims     *clustermesh.Claims
+	own        *clustermesh.Own
+	kubernetes *watch.Source
 
 	// keeper is nil in other modes.
 	keeper *intercept.Keeper
@@ -77,11 +82,11 @@ func (p *interceptPart) Start(_ context.Context, r *runner) (err error) {
 		return nil
 	}
 	cfg := intercept.Config{
-		Tables: p.tables, Kernel: p.datapath.bpf.Interceptor(), Self: p.node.info, Declared: p.cfg.Cluster.PodCIDRs,
-		Announced: func() []netip.Prefix { return p.node.claims.Self().PodCIDRs },
-		Complete:  p.store.channels.OwnUsable(),
+		Tables: p.tables, Kernel: p.bpf.Interceptor(), Self: p.node, Declared: p.cfg.Cluster.PodCIDRs,
+		Announced: func() []netip.Prefix { return p.claims.Self().PodCIDRs },
+		Complete:  p.channels.OwnUsable(),
 	}
-	if source := p.kubernetes.source; source != nil {
+	if source := p.kubernetes; source != nil {
 		cfg.ListNodes = source.NodeNames
 	}
 	if p.keeper, err = intercept.New(cfg); err != nil {
@@ -98,7 +103,7 @@ func (p *interceptPart) Start(_ context.Context, r *runner) (err error) {
 func (p *interceptPart) publishOverlayIPs(ctx context.Context) {
 	for p.cfg.Cluster.RouteByAddress && wait.Sleep(ctx, overlayInterval) {
 		if ips, err := p.cfg.overlayIPs(); err == nil {
-			p.node.own.SetOverlayIPs(ctx, ips)
+			p.own.SetOverlayIPs(ctx, ips)
 		}
 	}
 }

@@ -6,6 +6,8 @@ import (
 	"net/netip"
 	"time"
 
+	gatewaypath "causeway/agent/internal/gateway/path"
+	"causeway/agent/internal/services"
 	"causeway/datapath"
 )
 
@@ -26,11 +28,11 @@ var loopbacks = []netip.Addr{netip.AddrFrom4([4]byte{127, 0, 0, 1}), netip.IPv6L
 // addresses.
 type interfacesPart struct {
 	noClose
-	log         *slog.Logger
-	datapath    *datapathPart
-	node        *nodePart
-	services    *servicesPart
-	gatewayPath *gatewayPathPart
+	log              *slog.Logger
+	bpf              *datapath.Datapath
+	encryptInCluster func(context.Context, encryptionReason, bool)
+	balancer         *services.Deriver
+	gatewayPath      *gatewaypath.Path
 }
 
 func (p *interfacesPart) Start(_ context.Context, r *runner) error {
@@ -45,7 +47,7 @@ func (p *interfacesPart) run(ctx context.Context) error {
 	again := make(<-chan time.Time)
 	go p.watch(ctx, changed)
 	for {
-		p.node.encryptInCluster(ctx, besidePluginEncryption, p.datapath.bpf.PluginEncrypts())
+		p.encryptInCluster(ctx, besidePluginEncryption, p.bpf.PluginEncrypts())
 
 		select {
 		case <-changed:
@@ -56,7 +58,7 @@ func (p *interfacesPart) run(ctx context.Context) error {
 		if !p.attach() {
 			again = time.After(interfacesRetry)
 		}
-		p.gatewayPath.path.Again()
+		p.gatewayPath.Again()
 		select {
 		case <-time.After(interfacesDebounce):
 		case <-ctx.Done():
@@ -68,13 +70,13 @@ func (p *interfacesPart) run(ctx context.Context) error {
 // attach attaches the datapath to the current interfaces, and records their
 // addresses. It returns false if it should be retried.
 func (p *interfacesPart) attach() bool {
-	addresses, err := p.datapath.bpf.ServeLinks()
+	addresses, err := p.bpf.ServeLinks()
 	if err != nil {
 		p.log.Warn("failed to attach to some interfaces; external clients may get no response until a retry succeeds",
 			"error", err)
 	}
 	if len(addresses) > 0 {
-		p.services.balancer.SetNodeAddresses(append(addresses, loopbacks...))
+		p.balancer.SetNodeAddresses(append(addresses, loopbacks...))
 	}
 	return err == nil
 }

@@ -3,16 +3,19 @@ package agent
 import (
 	"context"
 
+	"causeway/agent/internal/peers"
 	"causeway/clustermesh/table"
 	"causeway/internal/problem"
+	"causeway/kvstore"
 )
 
 // joinedPart tells the administrator of a joined host when to repeat the join.
 type joinedPart struct {
 	noClose
-	cfg    Config
-	tables *table.Tables
-	store  *storePart
+	cfg      Config
+	tables   *table.Tables
+	store    kvstore.Store
+	channels *peers.Channels
 }
 
 func (p *joinedPart) Start(_ context.Context, r *runner) error {
@@ -24,7 +27,7 @@ func (p *joinedPart) Start(_ context.Context, r *runner) error {
 }
 
 func (p *joinedPart) withoutPeers() problem.List {
-	if !p.store.channels.Own().Follower.State().Synced || p.tables.Peers.NumObjects(p.tables.DB.ReadTxn()) > 0 {
+	if !p.channels.Own().Follower.State().Synced || p.tables.Peers.NumObjects(p.tables.DB.ReadTxn()) > 0 {
 		return nil
 	}
 	return problem.List{problem.New(problem.Peer, "the group %s is connected with no cluster", p.cfg.Cluster.Name).
@@ -34,7 +37,7 @@ func (p *joinedPart) withoutPeers() problem.List {
 
 func (p *joinedPart) withoutFirstHost() problem.List {
 	first := endpointHost(p.cfg.KVStore.Endpoints[0])
-	if first == p.cfg.Node.Address.String() || p.store.client.Status().Connected {
+	if first == p.cfg.Node.Address.String() || p.store.Status().Connected {
 		return nil
 	}
 	return problem.List{problem.New(problem.Etcd, "this host expects the group's first host at %s", first).

@@ -4,7 +4,9 @@ import (
 	"context"
 	"log/slog"
 
+	"causeway/agent/internal/services"
 	"causeway/clustermesh/table"
+	"causeway/identity"
 	"causeway/internal/problem"
 	"causeway/internal/version"
 	"causeway/k8s"
@@ -20,9 +22,9 @@ type kubernetesPart struct {
 	log       *slog.Logger
 	tables    *table.Tables
 	refusals  *table.Refusals
-	cilium    *ciliumPart
-	clusterID *clusterIDPart
-	services  *servicesPart
+	cilium    ciliumSetup
+	clusterID identity.ClusterID
+	balancer  *services.Deriver
 
 	// source is nil if Services are declared through the local API.
 	source *watch.Source
@@ -43,7 +45,7 @@ func (p *kubernetesPart) Start(_ context.Context, r *runner) (err error) {
 	}
 	p.source, err = watch.Connect(k8s.Config{
 		Kubeconfig: k.Kubeconfig, Context: k.Context, InCluster: k.InCluster,
-		Node: p.cfg.nodeObject(), Cluster: p.cfg.Cluster.Name, ClusterID: uint8(p.clusterID.id),
+		Node: p.cfg.nodeObject(), Cluster: p.cfg.Cluster.Name, ClusterID: uint8(p.clusterID),
 		Chained: p.cfg.Cluster.Chained, RouteByAddress: p.cfg.Cluster.RouteByAddress,
 		Tables: p.tables, Refusals: p.refusals, Version: version.Current(), Log: p.log, Cilium: p.cilium.primary,
 		IgnoreExternalIPs: p.cfg.LoadBalancer.IgnoreExternalIPs,
@@ -54,7 +56,7 @@ func (p *kubernetesPart) Start(_ context.Context, r *runner) (err error) {
 
 	p.synced = p.source.Synced()
 	if !p.cilium.primary {
-		p.redirects = p.source.OnLocalRedirects(p.services.balancer.SetLocalRedirects)
+		p.redirects = p.source.OnLocalRedirects(p.balancer.SetLocalRedirects)
 	}
 	r.Go(p.source.Run)
 	return nil

@@ -89,53 +89,48 @@ func TestNothingIsStaleUntilKubernetesIsRead(t *testing.T) {
 		Kubernetes: KubernetesConfig{Kubeconfig: file},
 	}
 	log := slog.New(slog.DiscardHandler)
-	r := new(runner)
+	r := &runner{ctx: t.Context()}
 	etcd := fake.NewMemory()
-	store := &storePart{client: etcd, channels: peers.NewChannels(&peers.Channel{Cluster: "east", ID: 1, Store: etcd})}
-	node := &nodePart{info: identity.Node{
+	channels := peers.NewChannels(&peers.Channel{Cluster: "east", ID: 1, Store: etcd})
+	node := identity.Node{
 		Cluster: "east", ClusterID: 1, Name: "node1", Address: netip.MustParseAddr("172.29.1.11"),
 		Version: identity.Version{Incarnation: 1, Sequence: 1},
-	}}
-	var err error
-	node.own, err = clustermesh.NewOwn(clustermesh.OwnConfig{
-		Tables: tables, Log: log, Cluster: identity.ClusterInfo{Name: "east", ID: 1}, Node: node.info,
+	}
+	own, err := clustermesh.NewOwn(clustermesh.OwnConfig{
+		Tables: tables, Log: log, Cluster: identity.ClusterInfo{Name: "east", ID: 1}, Node: node,
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	enc := tunnels.NewEncryption(tunnels.Config{Tables: tables, Mode: identity.EncryptOff})
-	encryption := &encryptionPart{tunnels: tunnels.New(tables, enc)}
-	cilium := new(ciliumPart)
-	transit := &transitPart{client: new(transit.Client)}
-	services := &servicesPart{balancer: startDeriving(t, tables)}
-	gossip := &gossipPart{complete: make(chan struct{}, 1)}
-	kubernetes := &kubernetesPart{
-		cfg: cfg, log: log, tables: tables, refusals: table.NewRefusals(), cilium: cilium, services: services,
-		clusterID: &clusterIDPart{id: 1},
+	deriver := tunnels.New(tables, tunnels.NewEncryption(tunnels.Config{Tables: tables, Mode: identity.EncryptOff}))
+	balancer := startDeriving(t, tables)
+	entriesComplete := make(chan struct{}, 1)
+
+	kubernetes := start(r, &kubernetesPart{
+		cfg: cfg, log: log, tables: tables, refusals: table.NewRefusals(), clusterID: 1, balancer: balancer,
+	})
+	pods := start(r, &podsPart{
+		cfg: cfg, log: log, tables: tables, store: etcd, node: node, own: own, kubernetes: kubernetes.source,
+	})
+	prune := start(r, &prunePart{
+		channels: channels, transit: new(transit.Client), tunnels: deriver, own: own, balancer: balancer,
+		kubernetes: kubernetes.source, redirectsKnown: kubernetes.redirects, pods: pods.manager,
+		entriesComplete: entriesComplete,
+	})
+	if r.err != nil {
+		t.Fatal(r.err)
 	}
-	pods := &podsPart{
-		cfg: cfg, log: log, tables: tables, cilium: cilium, store: store, node: node,
-		identities: new(identitiesPart), kubernetes: kubernetes, boot: new(bootPart),
-	}
-	prune := &prunePart{
-		store: store, transit: transit, encryption: encryption, node: node, services: services,
-		kubernetes: kubernetes, pods: pods, gossip: gossip,
-	}
-	for _, p := range []part{kubernetes, pods, prune} {
-		if err := p.Start(t.Context(), r); err != nil {
-			t.Fatal(err)
-		}
-	}
+
 	pruned := make(chan string, 1)
 	r.reconcilers.OnPrune(func() { pruned <- tabletest.Keys(tables.DB.ReadTxn(), tables.Frontends) })
-	tabletest.Run(t, node.own.Run)
-	tabletest.Run(t, encryption.tunnels.Run)
+	tabletest.Run(t, own.Run)
+	tabletest.Run(t, deriver.Run)
 	tabletest.Run(t, kubernetes.source.Run)
 	tabletest.Run(t, pods.manager.Run)
 
 	prune.storeSynced(t.Context(), &peers.Channel{ID: 1, Local: true})
-	<-gossip.complete // gossip need not wait
-	if store.channels.IsSynced(1) {
+	<-entriesComplete // gossip need not wait
+	if channels.IsSynced(1) {
 		t.Error("the own cluster's entries in the kernel may be called stale before Kubernetes has been read")
 	}
 	if s := kubernetesStatus(kubernetes.source); s.Synced || s.Server != server.URL {
@@ -145,7 +140,7 @@ func TestNothingIsStaleUntilKubernetesIsRead(t *testing.T) {
 	if got := <-pruned; got != "10.96.0.2:80/TCP 172.29.1.11:81/TCP 172.29.1.11:81/TCP/outside" {
 		t.Errorf("when what is stale is removed, the frontends are %q", got)
 	}
-	if !store.channels.IsSynced(1) {
+	if !channels.IsSynced(1) {
 		t.Error("it is not known that all has been read")
 	}
 	tabletest.Until(t, tables, tables.Services, "the Service is there", func(txn statedb.ReadTxn) bool {

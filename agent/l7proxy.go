@@ -14,11 +14,17 @@ import (
 
 	dto "github.com/prometheus/client_model/go"
 
+	gatewayrows "causeway/agent/internal/gateway/rows"
+	"causeway/agent/internal/inspectkeys"
+	"causeway/agent/internal/policies"
 	"causeway/agent/internal/problems"
 	"causeway/agent/internal/proxy"
+	"causeway/agent/internal/services"
 	"causeway/agent/internal/statefile"
 	"causeway/clustermesh/table"
 	"causeway/datapath"
+	"causeway/identity"
+	"causeway/internal/companion"
 	"causeway/internal/problem"
 	"causeway/lb"
 	"causeway/lb/l7"
@@ -27,19 +33,20 @@ import (
 
 // l7ProxyPart supervises and configures the pods' L7 proxy.
 type l7ProxyPart struct {
-	cfg           Config
-	log           *slog.Logger
-	tables        *table.Tables
-	companions    *companionsPart
-	datapath      *datapathPart
-	node          *nodePart
-	gatewayRows   *gatewayRowsPart
-	services      *servicesPart
-	inspection    *inspectionPart
-	policies      *policiesPart
-	flowCollector *flowCollectorPart
-	probes        *probesPart
-	gatewayProxy  *gatewayProxyPart
+	cfg            Config
+	log            *slog.Logger
+	tables         *table.Tables
+	proxyGroup     *companion.Group
+	bpf            *datapath.Datapath
+	node           identity.Node
+	gatewayRows    *gatewayrows.Rows
+	balancer       *services.Deriver
+	inspectionKeys *inspectkeys.Keyring
+	policies       *policies.Policies
+	flowCollector  *flowCollectorPart
+	roundTrips     func() map[string]time.Duration
+	gatewayProxies *proxy.Proxies
+	feedGate       *feedGate
 
 	proxies *proxy.Proxies
 	// view reports on both proxies.
@@ -49,12 +56,12 @@ type l7ProxyPart struct {
 }
 
 func (p *l7ProxyPart) Start(_ context.Context, r *runner) error {
-	cfg, err := p.cfg.proxyConfig(p.datapath.bpf, p.flowCollector)
+	cfg, err := p.cfg.proxyConfig(p.bpf, p.flowCollector)
 	if err != nil {
 		return err
 	}
-	cfg.Dir, cfg.Agent, cfg.Group = p.cfg.proxyDir(), p.listen(r), p.companions.proxy
-	if p.proxies, err = proxy.New(cfg, p.datapath.bpf.Proxy(), p.wanted, p.log); err != nil {
+	cfg.Dir, cfg.Agent, cfg.Group = p.cfg.proxyDir(), p.listen(r), p.proxyGroup
+	if p.proxies, err = proxy.New(cfg, p.bpf.Proxy(), p.wanted, p.log); err != nil {
 		return errors.Join(err, p.Close())
 	}
 
@@ -64,10 +71,9 @@ func (p *l7ProxyPart) Start(_ context.Context, r *runner) error {
 	r.api.AddRoutes(p.view.Handle)
 	r.problems.RegisterSection(problems.Proxies, p.view.Section)
 	r.api.AddMetrics(p.metrics)
-	bpf := p.datapath.bpf
-	drain := p.services.balancer.DrainProxiedPorts(bpf.Frontends().L7Addresses(), bpf.Proxy().InUse)
+	drain := p.balancer.DrainProxiedPorts(p.bpf.Frontends().L7Addresses(), p.bpf.Proxy().InUse)
 	r.Go(p.proxies.Run, infallible(drain))
-	r.Go(func(ctx context.Context) error { return p.policies.enforcer.Run(ctx, p.proxies.Await) })
+	r.Go(func(ctx context.Context) error { return p.policies.Run(ctx, p.proxies.Await) })
 	return nil
 }
 
@@ -121,7 +127,7 @@ func (p *l7ProxyPart) listen(r *runner) (socket string) {
 	socket, listener, err := proxy.ListenPodsFeed(p.cfg.proxyDir())
 	if err != nil && !statefile.Unwritable(err) {
 		r.problems.Register(func() problem.List {
-			if len(p.inspection.keys.Rules()) == 0 {
+			if len(p.inspectionKeys.Rules()) == 0 {
 				return nil
 			}
 			return problem.List{problem.New(problem.Policy, "this node cannot inspect TLS: %v", err).
@@ -144,7 +150,7 @@ func (p *l7ProxyPart) listen(r *runner) (socket string) {
 			return nil
 		}
 		feed := p.feed(time.Now())
-		feed.Keys, feed.Certificates = p.inspection.keys, p.gatewayRows.rows.Certificates()
+		feed.Keys, feed.Certificates = p.inspectionKeys, p.gatewayRows.Certificates()
 		return feed.Serve(ctx, listener)
 	})
 	return socket
@@ -166,8 +172,8 @@ func (p *l7ProxyPart) wanted() (bool, <-chan struct{}) {
 
 func (p *l7ProxyPart) newView() *proxy.View {
 	return &proxy.View{
-		Proxies: p.proxies, Fallbacks: p.datapath.bpf.Proxy().Fallbacks, Feed: p.feed(time.Now()),
-		Gateway: p.gatewayProxy.proxies,
+		Proxies: p.proxies, Fallbacks: p.bpf.Proxy().Fallbacks, Feed: p.feed(time.Now()),
+		Gateway: p.gatewayProxies,
 		Routed:  func(name lb.Name) bool { return len(p.tables.RoutedPortsOf(p.tables.DB.ReadTxn(), name)) > 0 },
 		Routes: func() (routes []lb.Route) {
 			for row := range p.tables.Routes.All(p.tables.DB.ReadTxn()) {
@@ -180,19 +186,19 @@ func (p *l7ProxyPart) newView() *proxy.View {
 
 // feed returns the feed that sends state to proxies.
 func (p *l7ProxyPart) feed(started time.Time) *proxy.Feed {
-	self := proxy.SelfOf(p.node.info)
+	self := proxy.SelfOf(p.node)
 	self.Maps, self.Flows = p.cfg.BPFFS, p.cfg.Flows.On()
 	return &proxy.Feed{
-		Tables: p.tables, Self: self, RTTs: p.probes.roundTrips, Derived: p.services.balancer.After,
+		Tables: p.tables, Self: self, RTTs: p.roundTrips, Derived: p.balancer.After,
 		Readers: &p.proxies.Readers,
 		Ready: func(derived bool) bool {
-			return p.gatewayProxy.feedGate.isOpen(p.proxies, derived, started) &&
-				p.policies.enforcer.Whole() && p.gatewayRows.rows.Usable()
+			return p.feedGate.isOpen(p.proxies, derived, started) &&
+				p.policies.Whole() && p.gatewayRows.Usable()
 		},
 	}
 }
 
 // metrics returns the metrics of both proxies.
 func (p *l7ProxyPart) metrics() []*dto.MetricFamily {
-	return slices.Concat(p.proxies.Metrics(), p.gatewayProxy.proxies.Metrics())
+	return slices.Concat(p.proxies.Metrics(), p.gatewayProxies.Metrics())
 }

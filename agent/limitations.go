@@ -16,7 +16,7 @@ type limitationsPart struct {
 	noClose
 	cfg        Config
 	tables     *table.Tables
-	kubernetes *kubernetesPart
+	kubernetes *watch.Source
 }
 
 func (p *limitationsPart) Start(_ context.Context, r *runner) error {
@@ -31,7 +31,7 @@ func (p *limitationsPart) Start(_ context.Context, r *runner) error {
 }
 
 func (p *limitationsPart) find() problem.List {
-	source := p.kubernetes.source
+	source := p.kubernetes
 	if source == nil {
 		return nil
 	}

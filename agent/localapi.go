@@ -12,6 +12,7 @@ import (
 	"causeway/agent/internal/logtail"
 	"causeway/agent/internal/server"
 	"causeway/clustermesh/table"
+	"causeway/identity"
 	"causeway/internal/version"
 )
 
@@ -37,25 +38,25 @@ func (p *socketPart) Close() error {
 // sections through runner.api.
 type localAPIPart struct {
 	noClose
-	cfg     Config
-	log     *slog.Logger
-	tables  *table.Tables
-	socket  *socketPart
-	metrics *metricsPart
-	node    *nodePart
+	cfg         Config
+	log         *slog.Logger
+	tables      *table.Tables
+	socket      net.Listener
+	metricsPort *server.MetricsPort
+	node        identity.Node
 
 	server *server.Server
 }
 
 func (p *localAPIPart) Start(_ context.Context, r *runner) error {
 	p.server = server.New(server.Config{
-		Node: p.node.info, Version: version.Current(), Tables: p.tables, Problems: &r.problems, Sections: &r.api,
+		Node: p.node, Version: version.Current(), Tables: p.tables, Problems: &r.problems, Sections: &r.api,
 		RecentLog: func() []byte { return logtail.Of(p.log) },
 	})
 
 	r.api.AddMetrics(func() []*dto.MetricFamily { return p.gather(r.metrics) })
-	r.Go(func(ctx context.Context) error { return p.server.Serve(ctx, p.socket.listener) })
-	r.Go(func(ctx context.Context) error { return p.server.ServeMetrics(ctx, p.metrics.port, p.isPeers) })
+	r.Go(func(ctx context.Context) error { return p.server.Serve(ctx, p.socket) })
+	r.Go(func(ctx context.Context) error { return p.server.ServeMetrics(ctx, p.metricsPort, p.isPeers) })
 	return nil
 }
 

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"causeway/clustermesh/table"
+	"causeway/datapath"
 	"causeway/identity"
 	"causeway/observe/api"
 )
@@ -18,15 +19,15 @@ const meterInterval = 5 * time.Second
 // the datapath's other counters of losses.
 type mapMeterPart struct {
 	noClose
-	log      *slog.Logger
-	tables   *table.Tables
-	datapath *datapathPart
+	log    *slog.Logger
+	tables *table.Tables
+	bpf    *datapath.Datapath
 }
 
 func (p *mapMeterPart) Start(_ context.Context, r *runner) error {
-	meter := p.datapath.bpf.NewMeter(p.pods)
+	meter := p.bpf.NewMeter(p.pods)
 	r.ReportResources(func() (all []api.ResourceUsage) {
-		for _, u := range append(p.datapath.bpf.Connections(), meter.Read()...) {
+		for _, u := range append(p.bpf.Connections(), meter.Read()...) {
 			all = append(all, api.ResourceUsage{
 				Name: u.Name, Used: u.Used, Extended: u.Extended, Capacity: u.Capacity, Lost: u.Lost,
 				Heaviest: consumerName(p.tables, u.Heaviest), HeaviestUsed: u.HeaviestUsed,

@@ -6,7 +6,11 @@ import (
 	"log/slog"
 
 	"causeway/agent/internal/moves"
+	"causeway/agent/internal/peers"
+	"causeway/agent/internal/vacate"
 	"causeway/clustermesh/table"
+	"causeway/datapath"
+	"causeway/identity"
 )
 
 // movesPart handles pod addresses that move between nodes.
@@ -14,10 +18,10 @@ type movesPart struct {
 	noClose
 	log      *slog.Logger
 	tables   *table.Tables
-	store    *storePart
-	datapath *datapathPart
-	node     *nodePart
-	vacate   *vacatePart
+	channels *peers.Channels
+	bpf      *datapath.Datapath
+	node     identity.Node
+	vacate   *vacate.Guard
 }
 
 func (p *movesPart) Start(_ context.Context, r *runner) error {
@@ -26,15 +30,15 @@ func (p *movesPart) Start(_ context.Context, r *runner) error {
 }
 
 func (p *movesPart) run(ctx context.Context) error {
-	kernel, err := p.datapath.bpf.OpenMoves()
+	kernel, err := p.bpf.OpenMoves()
 	if err != nil {
 		return err
 	}
 	err = moves.Run(ctx, moves.Config{
-		Tables: p.tables, Datapath: kernel, Node: p.node.info, Synced: p.store.channels.IsSynced, Log: p.log,
-		Usable:    p.store.channels.IsUsable,
-		Vacate:    p.vacate.guard.Vacate,
-		Connected: func() bool { return p.store.channels.Own().Store.Status().Connected },
+		Tables: p.tables, Datapath: kernel, Node: p.node, Synced: p.channels.IsSynced, Log: p.log,
+		Usable:    p.channels.IsUsable,
+		Vacate:    p.vacate.Vacate,
+		Connected: func() bool { return p.channels.Own().Store.Status().Connected },
 	})
 	return errors.Join(err, kernel.Close())
 }

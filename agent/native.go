@@ -37,11 +37,11 @@ const nativeInUseTime = 30 * time.Second
 
 // nativePart routes pod traffic natively to the nodes that allow it.
 type nativePart struct {
-	cfg      Config
-	log      *slog.Logger
-	tables   *table.Tables
-	datapath *datapathPart
-	node     *nodePart
+	cfg    Config
+	log    *slog.Logger
+	tables *table.Tables
+	bpf    *datapath.Datapath
+	node   identity.Node
 
 	// These are nil unless native routing is in effect.
 	socket *datapath.NativeSocket
@@ -49,7 +49,7 @@ type nativePart struct {
 }
 
 func (p *nativePart) Start(_ context.Context, r *runner) (err error) {
-	kernel := p.datapath.bpf.Native()
+	kernel := p.bpf.Native()
 	if kernel == nil {
 		if p.cfg.Routing == api.RoutingHybrid {
 			r.problems.Register(func() problem.List {
@@ -61,10 +61,10 @@ func (p *nativePart) Start(_ context.Context, r *runner) (err error) {
 		}
 		return nil
 	}
-	if p.socket, err = datapath.OpenNativeSocket(p.datapath.bpf); err != nil {
+	if p.socket, err = datapath.OpenNativeSocket(p.bpf); err != nil {
 		return err
 	}
-	p.router = native.New(&p.node.info, struct {
+	p.router = native.New(&p.node, struct {
 		*datapath.Native
 		*datapath.NativeSocket
 	}{kernel, p.socket}, time.Now())
@@ -96,7 +96,7 @@ func (p *nativePart) addRouting(nodes []api.Node) <-chan struct{} {
 
 func (p *nativePart) run(ctx context.Context) {
 	defer p.router.Stop()
-	usage := nodeUsage{reader: p.datapath.bpf.Activity()}
+	usage := nodeUsage{reader: p.bpf.Activity()}
 	var revisions [2]statedb.Revision
 	// Unlike a ticker, this leaves a late round its time to get responses.
 	for now := time.Now(); ctx.Err() == nil; now = time.Now() {
@@ -117,7 +117,7 @@ func (p *nativePart) nodes(read statedb.ReadTxn) (nodes []native.Node) {
 	t := p.tables
 	for row := range t.Nodes.Prefix(read, t.Nodes.ByKey(p.cfg.Cluster.Name+"/")) {
 		if to, _, ok := t.Tunnels.Get(read, t.Tunnels.ByKey(row.Object.NodeName().String())); ok && !to.Object.Self {
-			nodes = append(nodes, native.Describe(&p.node.info, &row.Object, &to.Object))
+			nodes = append(nodes, native.Describe(&p.node, &row.Object, &to.Object))
 		}
 	}
 	return nodes

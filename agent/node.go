@@ -18,25 +18,30 @@ import (
 	"causeway/agent/internal/external"
 	"causeway/agent/internal/peers"
 	"causeway/agent/internal/statefile"
+	"causeway/agent/internal/tunnels"
 	"causeway/clustermesh"
 	"causeway/clustermesh/table"
+	"causeway/datapath"
 	"causeway/identity"
 	"causeway/internal/clusterlabels"
 	"causeway/internal/version"
+	"causeway/tunnel/vxlan"
 )
 
 // nodePart describes this node, and is the source of the entries that it owns.
 type nodePart struct {
 	noClose
-	cfg        Config
-	log        *slog.Logger
-	tables     *table.Tables
-	store      *storePart
-	nodeNumber *nodeNumberPart
-	transit    *transitPart
-	underlay   *underlayPart
-	datapath   *datapathPart
-	encryption *encryptionPart
+	cfg          Config
+	log          *slog.Logger
+	tables       *table.Tables
+	channels     *peers.Channels
+	self         identity.Node
+	transitEntry func() identity.NodeTransit
+	underlay     underlayLink
+	bpf          *datapath.Datapath
+	device       vxlan.Device
+	encryption   *tunnels.Encryption
+	publishKeys  *callback[func(context.Context, []identity.TunnelKey)]
 
 	// info is the node's entry as of startup.
 	info identity.Node
@@ -58,7 +63,7 @@ func (p *nodePart) Start(_ context.Context, r *runner) error {
 		return err
 	}
 
-	p.encryption.publishKeys.set(p.own.SetTunnelKeys)
+	p.publishKeys.set(p.own.SetTunnelKeys)
 	return nil
 }
 
@@ -86,7 +91,7 @@ func (p *nodePart) register(r *runner, describe func(instance string, incarnatio
 	p.claims = clustermesh.NewClaims(cluster)
 	p.external = &external.Directory{
 		Tables: p.tables, Cluster: cluster, Node: p.info, Kubernetes: p.cfg.Kubernetes.Enabled(),
-		Allowed: p.cfg.Cluster.ExternalBackendCIDRs, Claims: p.claims, StoreAt: p.store.channels.StoreAt,
+		Allowed: p.cfg.Cluster.ExternalBackendCIDRs, Claims: p.claims, StoreAt: p.channels.StoreAt,
 	}
 	if p.info.SecondaryIPs, err = p.external.SecondaryIPs(); err != nil {
 		return err
@@ -109,23 +114,19 @@ func (p *nodePart) describe(instance string, incarnation uint64) identity.Node {
 	c := p.cfg
 	labels, _ := clusterlabels.NewClusterLabels(c.Cluster.Labels) // Config.check has validated them.
 	return withFlagsFor06(identity.Node{
-		Cluster: c.Cluster.Name, ClusterID: p.nodeNumber.self.ClusterID, Name: c.Node.Name, Instance: instance,
+		Cluster: c.Cluster.Name, ClusterID: p.self.ClusterID, Name: c.Node.Name, Instance: instance,
 		Address: c.Node.Address, OtherAddress: p.underlay.otherAddress, PublicAddress: c.publicAddress(c.Node.externalIPs),
-		PodCIDRs: c.Node.PodCIDRs, Chained: c.Cluster.Chained, MTU: p.datapath.device.MTU,
-		GossipKey: publicKey(p.signingKey), TunnelKeys: p.encryption.enc.Keys(), Encryption: c.Encryption.Mode,
-		VXLANPort: c.Node.VXLANPort, PeeringPort: c.Peering.Port, Transit: p.transit.entry(),
-		Subnets: p.datapath.bpf.Gateway().Attachment().Subnets(),
-		Number:  p.nodeNumber.self.Number, Families: p.nodeNumber.self.Families, EncryptsPods: c.encryptsPods(),
+		PodCIDRs: c.Node.PodCIDRs, Chained: c.Cluster.Chained, MTU: p.device.MTU,
+		GossipKey: publicKey(p.signingKey), TunnelKeys: p.encryption.Keys(), Encryption: c.Encryption.Mode,
+		VXLANPort: c.Node.VXLANPort, PeeringPort: c.Peering.Port, Transit: p.transitEntry(),
+		Subnets: p.bpf.Gateway().Attachment().Subnets(),
+		Number:  p.self.Number, Families: p.self.Families, EncryptsPods: c.encryptsPods(),
 		Release: version.Current(), Locality: c.Node.locality(c.Node.labeled), ClusterLabels: labels,
-		NativeRouting: p.datapath.bpf.Native() != nil,
-		DeniesPods:    p.datapath.bpf.Policies().Denials(), // so that peers keep asking during a restart
+		NativeRouting: p.bpf.Native() != nil,
+		DeniesPods:    p.bpf.Policies().Denials(), // so that peers keep asking during a restart
 		Incarnation:   incarnation, Sequence: 1,
 	})
 }
-
-// clusterInfo describes the cluster as it is now, for peers. Unlike Config.info
-// it has the pod ranges discovered so far.
-func (p *nodePart) clusterInfo() identity.ClusterInfo { return p.claims.Self() }
 
 // loadInstance returns the ID that distinguishes this machine from another with
 // the same name. It creates the ID on first use.

@@ -14,6 +14,7 @@ import (
 	"causeway/agent/internal/statefile"
 	"causeway/clustermesh"
 	"causeway/identity"
+	"causeway/kvstore"
 )
 
 // nodeNumberPart restores or chooses the number of a node without pod CIDRs. It
@@ -23,8 +24,8 @@ type nodeNumberPart struct {
 	noClose
 	cfg       Config
 	log       *slog.Logger
-	clusterID *clusterIDPart
-	store     *storePart
+	store     kvstore.Store
+	clusterID identity.ClusterID
 
 	// self is the node as far as it is known before the datapath loads. Its Number
 	// is 0 unless the cluster is routed by address.
@@ -36,14 +37,14 @@ type nodeNumberPart struct {
 func (p *nodeNumberPart) Start(ctx context.Context, r *runner) error {
 	c := p.cfg
 	p.self = identity.Node{
-		Cluster: c.Cluster.Name, ClusterID: p.clusterID.id, Name: c.Node.Name, Address: c.Node.Address,
+		Cluster: c.Cluster.Name, ClusterID: p.clusterID, Name: c.Node.Name, Address: c.Node.Address,
 		PodCIDRs: c.Node.PodCIDRs, Chained: c.Cluster.Chained, Encryption: c.Encryption.Mode,
 	}
 	if !c.Cluster.RouteByAddress {
 		return nil
 	}
 
-	p.self.Families = c.info(p.clusterID.id).Families()
+	p.self.Families = c.info(p.clusterID).Families()
 	p.taken = make(chan struct{}, 1)
 	r.Go(p.watch)
 	return p.findNumber(ctx)
@@ -61,7 +62,7 @@ func (p *nodeNumberPart) findNumber(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, startupReadTimeout)
 	defer cancel()
-	reserved, err := p.store.client.List(ctx, identity.NumbersPrefix(p.cfg.Cluster.Name))
+	reserved, err := p.store.List(ctx, identity.NumbersPrefix(p.cfg.Cluster.Name))
 	if err != nil {
 		p.log.Info("choosing a node number without etcd", "error", err)
 	}

@@ -5,8 +5,13 @@ import (
 	"net"
 	"time"
 
+	"causeway/agent/internal/links"
 	"causeway/agent/internal/outages"
+	"causeway/agent/internal/pathcheck"
+	"causeway/agent/internal/peers"
 	"causeway/agent/internal/problems"
+	"causeway/agent/internal/tunnels"
+	"causeway/clustermesh/gossip"
 	"causeway/clustermesh/table"
 	"causeway/identity"
 	"causeway/internal/problem"
@@ -16,37 +21,39 @@ import (
 // the rest of its cluster.
 type outagesPart struct {
 	noClose
-	cfg        Config
-	tables     *table.Tables
-	store      *storePart
-	encryption *encryptionPart
-	node       *nodePart
-	probes     *probesPart
-	gossip     *gossipPart
-	pathCheck  *pathCheckPart
+	cfg         Config
+	tables      *table.Tables
+	channels    *peers.Channels
+	tunnelPorts *tunnels.Ports
+	node        identity.Node
+	links       *links.Links
+	linkDown    func(cluster string) bool
+	blocked     *callback[func(cluster string) string]
+	gossip      *gossip.Gossip
+	pathCheck   *pathcheck.Checker
 
 	monitor *outages.Monitor
 }
 
 func (p *outagesPart) Start(_ context.Context, r *runner) error {
-	ports := p.encryption.ports
+	ports := p.tunnelPorts
 	p.monitor = outages.New(outages.Config{
 		Tables: outages.Tables{
 			DB: p.tables.DB, Nodes: p.tables.Nodes, Liveness: p.tables.Liveness, HasTargetsAt: p.tables.HasTargetsAt,
 		},
-		Self: p.gossip.self, Share: p.gossip.member.SetUnreachable,
+		Self: p.node.NodeName(), Share: p.gossip.SetUnreachable,
 		Network: outages.Network{
-			Ports: ports, VXLANPort: ports.VXLAN, Renew: ports.Renew, LinkDown: p.probes.linkDown,
+			Ports: ports, VXLANPort: ports.VXLAN, Renew: ports.Renew, LinkDown: p.linkDown,
 			AgentPorts: p.agentPorts, Dial: new(net.Dialer).DialContext, Outdated: p.outdated,
-			Unregistered: func(n identity.Node) bool { return p.gossip.member.RestartedSince(n) },
-			CanProbe:     p.canProbe, Probe: p.probe, Doubt: p.pathCheck.checker.Doubt,
+			Unregistered: func(n identity.Node) bool { return p.gossip.RestartedSince(n) },
+			CanProbe:     p.canProbe, Probe: p.probe, Doubt: p.pathCheck.Doubt,
 		},
 	})
-	p.probes.blocked.set(p.monitor.Blocked)
+	p.blocked.set(p.monitor.Blocked)
 
-	if self := p.node.info; self.Chained && !self.EncryptsPods {
+	if self := p.node; self.Chained && !self.EncryptsPods {
 		r.problems.RegisterAt(problems.Neighbors, func() problem.List {
-			return outages.SilentNeighbors(self.NodeName(), p.gossip.member.Overview().Nodes)
+			return outages.SilentNeighbors(self.NodeName(), p.gossip.Overview().Nodes)
 		})
 	}
 	r.Go(p.monitor.Run)
@@ -54,7 +61,7 @@ func (p *outagesPart) Start(_ context.Context, r *runner) error {
 }
 
 func (p *outagesPart) outdated(cluster string) bool {
-	c := p.store.channels.Get(cluster)
+	c := p.channels.Get(cluster)
 	if c == nil || c.Local {
 		return false
 	}
@@ -71,14 +78,14 @@ func (p *outagesPart) ExplainTimeout(ctx context.Context, name identity.NodeName
 // carry the node's pod traffic.
 func (p *outagesPart) MeasureMTU(ctx context.Context, name identity.NodeName) (mtu, path int) {
 	row, _, known := p.tables.Nodes.Get(p.tables.DB.ReadTxn(), p.tables.Nodes.ByKey(name.String()))
-	if !known || name == p.gossip.self || !p.canProbe(row.Object) {
+	if !known || name == p.node.NodeName() || !p.canProbe(row.Object) {
 		return 0, 0
 	}
-	return p.probes.links.CheckMTU(ctx, row.Object)
+	return p.links.CheckMTU(ctx, row.Object)
 }
 
 func (p *outagesPart) canProbe(n identity.Node) bool {
-	self := &p.node.info
+	self := &p.node
 	if n.GossipKey == nil || (self.Chained && !self.EncryptsPods && n.Cluster == self.Cluster) {
 		return false
 	}
@@ -86,10 +93,10 @@ func (p *outagesPart) canProbe(n identity.Node) bool {
 }
 
 func (p *outagesPart) probe(ctx context.Context, n identity.Node, timeout time.Duration) (time.Duration, error) {
-	if probedViaPods(&p.node.info, &n) {
-		return p.probes.links.AskPods(ctx, n, timeout)
+	if probedViaPods(&p.node, &n) {
+		return p.links.AskPods(ctx, n, timeout)
 	}
-	return p.probes.links.Ask(ctx, n, timeout)
+	return p.links.Ask(ctx, n, timeout)
 }
 
 func (p *outagesPart) agentPorts(n identity.Node) []uint16 {

@@ -3,6 +3,7 @@ package agent
 import (
 	"context"
 	"errors"
+	"slices"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/errgroup"
@@ -14,11 +15,12 @@ import (
 	"causeway/internal/companion"
 )
 
-// A part is one feature of the agent. It owns its state, and its dependencies
-// are fields that wire sets.
+// A part is one feature of the agent. Its first paragraph of fields has its
+// dependencies, which wire sets, and the others have its state.
 //
-// A part may use its dependencies in Start, because they have started before
-// it. It never refers to a later part: what it needs from one is a [callback].
+// Start is the constructor. The dependencies are finished when it is called, and the
+// state is finished when it returns, so wire passes that on by value. A part never
+// refers to a later one: what it needs from one is a [callback].
 type part interface {
 	// Start creates or restores the part's state, and registers its tasks,
 	// problems, metrics and API handlers with r. If it fails, it must release
@@ -56,23 +58,29 @@ type runner struct {
 	tasks    *errgroup.Group
 	pending  []task
 	required []requirement
+	started  []part
+	// err is that of the part that has failed to start.
+	err error
 }
 
-// runParts starts the parts in order, and then runs their tasks until ctx is
-// done or one fails. When all tasks have returned, it closes the parts that have
+// runParts calls wire, which starts the parts, and then runs their tasks until ctx
+// is done or one fails. When all tasks have returned, it closes the parts that have
 // started, in reverse order. It returns the first error of a Start or a task,
 // joined with the errors of Close.
-func runParts(ctx context.Context, parts []part) (err error) {
+func runParts(ctx context.Context, wire func(*runner)) (err error) {
 	r := &runner{metrics: prometheus.NewRegistry()}
 	r.tasks, r.ctx = errgroup.WithContext(ctx)
 
-	for _, p := range parts {
-		if err := p.Start(r.ctx, r); err != nil {
-			return r.abort(err)
+	defer func() {
+		for _, p := range slices.Backward(r.started) {
+			err = errors.Join(err, p.Close())
 		}
-		defer func() { err = errors.Join(err, p.Close()) }()
-	}
+	}()
 
+	wire(r)
+	if r.err != nil {
+		return r.abort(r.err)
+	}
 	for _, c := range r.required {
 		if err := c.check(); err != nil {
 			return r.abort(err)
@@ -83,6 +91,22 @@ func runParts(ctx context.Context, parts []part) (err error) {
 		r.GoNow(t)
 	}
 	return r.tasks.Wait()
+}
+
+// start starts a part, and returns it so that later parts can take its state.
+//
+// Once a part has failed, start skips the rest, and runParts returns the error. The
+// state of those is zero, so the caller may copy it but must not use it.
+func start[P part](r *runner, p P) P {
+	if r.err != nil {
+		return p
+	}
+
+	r.err = p.Start(r.ctx, r)
+	if r.err == nil {
+		r.started = append(r.started, p)
+	}
+	return p
 }
 
 // abort cancels the running tasks, and waits for them. If one of them has failed and

@@ -64,6 +64,14 @@ func (p fakePart) Close() error {
 	return p.closeErr
 }
 
+func runList(ctx context.Context, parts []part) error {
+	return runParts(ctx, func(r *runner) {
+		for _, p := range parts {
+			start(r, p)
+		}
+	})
+}
+
 func startWith(t task) func(context.Context, *runner) error {
 	return func(_ context.Context, r *runner) error {
 		r.Go(t)
@@ -85,7 +93,7 @@ func TestPartsStartInOrderAndCloseInReverse(t *testing.T) {
 		done := make(chan error)
 		running := make(chan struct{})
 		go func() {
-			done <- runParts(ctx, []part{
+			done <- runList(ctx, []part{
 				fakePart{events: e, name: "a", start: startWith(func(ctx context.Context) error {
 					e.add("run a")
 					close(running)
@@ -115,7 +123,7 @@ func TestFailedStartClosesTheStartedParts(t *testing.T) {
 		e := new(events)
 		failure := errors.New("port in use")
 		closeFailure := errors.New("close failed")
-		err := runParts(t.Context(), []part{
+		err := runList(t.Context(), []part{
 			fakePart{events: e, name: "a", start: startNowWith(e.task("a")), closeErr: closeFailure},
 			fakePart{events: e, name: "b", start: startWith(e.task("b"))},
 			fakePart{events: e, name: "c", start: func(context.Context, *runner) error { return failure }},
@@ -135,7 +143,7 @@ func TestFailedTaskInterruptsStart(t *testing.T) {
 		e := new(events)
 		restart := errors.New("new credentials")
 		waiting := make(chan struct{})
-		err := runParts(t.Context(), []part{
+		err := runList(t.Context(), []part{
 			fakePart{events: e, name: "a", start: startNowWith(func(context.Context) error {
 				<-waiting
 				return restart
@@ -159,7 +167,7 @@ func TestCloseErrorsAreJoinedWithTheTaskError(t *testing.T) {
 		restart := errors.New("the underlay changed")
 		first := errors.New("first")
 		second := errors.New("second")
-		err := runParts(t.Context(), []part{
+		err := runList(t.Context(), []part{
 			fakePart{events: e, name: "a", start: startNowWith(e.task("a")), closeErr: second},
 			fakePart{events: e, name: "b", start: startWith(func(context.Context) error { return restart })},
 			fakePart{events: e, name: "c", closeErr: first},
@@ -177,7 +185,7 @@ func TestNoTaskRunsWithoutARequiredCallback(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		e := new(events)
 		var provided, forgotten callback[func()]
-		err := runParts(t.Context(), []part{
+		err := runList(t.Context(), []part{
 			fakePart{events: e, name: "a", start: func(_ context.Context, r *runner) error {
 				r.require(&provided, &forgotten)
 				r.Go(e.task("a"))

@@ -6,6 +6,8 @@ import (
 	"net/netip"
 	"path/filepath"
 
+	"causeway/agent/internal/links"
+	"causeway/agent/internal/liveness"
 	"causeway/agent/internal/pathcheck"
 	"causeway/clustermesh/table"
 	"causeway/datapath"
@@ -20,18 +22,19 @@ type pathCheckPart struct {
 	cfg      Config
 	log      *slog.Logger
 	tables   *table.Tables
-	datapath *datapathPart
-	node     *nodePart
-	probes   *probesPart
-	gossip   *gossipPart
+	bpf      *datapath.Datapath
+	node     identity.Node
+	echo     *datapath.Echo
+	links    *links.Links
+	doubt    *callback[func(identity.NodeName)]
+	liveness *liveness.Writer
 
 	checker *pathcheck.Checker
 }
 
 func (p *pathCheckPart) Start(_ context.Context, r *runner) error {
-	self := p.node.info
-	echo := p.probes.echo
-	activity := p.datapath.bpf.Activity()
+	self := p.node
+	activity := p.bpf.Activity()
 	viaPods := func(n *identity.Node) bool { return probedViaPods(&self, n) }
 	p.checker = pathcheck.New(pathcheck.Config{
 		Tables: pathcheck.Tables{
@@ -42,17 +45,17 @@ func (p *pathCheckPart) Start(_ context.Context, r *runner) error {
 		CanProbe: func(n *identity.Node) bool { return viaPods(n) || sameFamily(self.Address, n.Address) },
 		Probe: func(n *identity.Node, nonce uint64) error {
 			if viaPods(n) {
-				return echo.SendPods(n.PodSide(), nonce, 0)
+				return p.echo.SendPods(n.PodSide(), nonce, 0)
 			}
-			return echo.Send(n.Address, nonce)
+			return p.echo.Send(n.Address, nonce)
 		},
 		Activity: func(f func(netip.Addr, pathcheck.Activity)) error {
 			return activity.Read(func(node netip.Addr, a datapath.NodeActivity) { f(node, pathcheck.Activity(a)) })
 		},
-		Used: p.probes.links.Used, Changed: p.gossip.liveness.SetVerdicts,
+		Used: p.links.Used, Changed: p.liveness.SetVerdicts,
 	})
-	p.probes.doubt.set(p.checker.Doubt)
-	p.gossip.liveness.Notify(p.checker.Accuse)
+	p.doubt.set(p.checker.Doubt)
+	p.liveness.Notify(p.checker.Accuse)
 	r.api.AddToStatus(func(s *api.Status) { s.PathCheck = api.PathCheck(p.checker.Stats()) })
 	r.problems.Register(p.checker.Problems)
 	r.Go(p.checker.Run)

@@ -3,6 +3,7 @@ package agent
 import (
 	"cmp"
 	"context"
+	"crypto/ed25519"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -11,18 +12,29 @@ import (
 	"strconv"
 	"time"
 
+	"causeway/agent/internal/fanout"
+	"causeway/agent/internal/keyring"
+	"causeway/agent/internal/peers"
+	"causeway/agent/internal/policies"
 	"causeway/agent/internal/strays"
+	"causeway/agent/internal/tunnels"
 	"causeway/agent/internal/wallclock"
+	"causeway/clustermesh"
+	"causeway/clustermesh/gossip"
 	"causeway/clustermesh/peering"
 	"causeway/clustermesh/peering/castore"
 	"causeway/clustermesh/peering/peercheck"
 	"causeway/clustermesh/peering/peerstore"
 	"causeway/clustermesh/peering/records"
 	"causeway/clustermesh/table"
+	"causeway/datapath"
 	"causeway/identity"
 	"causeway/identity/pki"
+	"causeway/kvstore"
 	"causeway/kvstore/etcd"
 	"causeway/observe/api"
+	"causeway/tunnel/transit"
+	"causeway/tunnel/underlay"
 )
 
 // maxTokenEndpoints is the number of nodes listed in a token, so that it stays
@@ -31,29 +43,40 @@ const maxTokenEndpoints = 4
 
 // peeringPart serves the inter-cluster API, and connects and disconnects peers.
 type peeringPart struct {
-	cfg        Config
-	log        *slog.Logger
-	clock      wallclock.Clock
-	tables     *table.Tables
-	refusals   *table.Refusals
-	etcd       *etcdPart
-	clusterID  *clusterIDPart
-	store      *storePart
-	transit    *transitPart
-	datapath   *datapathPart
-	encryption *encryptionPart
-	node       *nodePart
-	flows      *flowsPart
-	policies   *policiesPart
-	gossip     *gossipPart
-	keyring    *keyringPart
+	cfg           Config
+	log           *slog.Logger
+	clock         wallclock.Clock
+	tables        *table.Tables
+	refusals      *table.Refusals
+	cilium        ciliumSetup
+	store         kvstore.Store
+	etcd          *etcdPart
+	idAssigned    bool
+	renumber      func(context.Context, identity.ClusterID) error
+	channels      *peers.Channels
+	transit       *transit.Client
+	bpf           *datapath.Datapath
+	reachedIPs    *underlay.Reached
+	proofs        *tunnels.Proofs
+	node          identity.Node
+	signingKey    ed25519.PrivateKey
+	claims        *clustermesh.Claims
+	fanout        *fanout.Mesh
+	flowTransport *callback[flowTransport]
+	policies      *policies.Policies
+	askPolicy     *callback[func(context.Context, records.Peer, []byte) ([]byte, error)]
+	gossip        *gossip.Gossip
+	setSealSecret func([]byte)
+	keyring       *keyring.Syncer
 
 	// watches follows the peers' etcds, which it reaches through the service.
 	watches callback[peerWatches]
 	// applied reports how much of a peer's record is in effect on this node.
 	applied callback[func(peer string, left leftovers) records.Applied]
 
-	service  *peering.Service
+	service *peering.Service
+	// signer is nil if this agent signs its server certificates itself.
+	signer   pki.Signer
 	listener net.Listener
 	strays   strays.Tracker
 }
@@ -78,21 +101,24 @@ func (p *peeringPart) Start(_ context.Context, r *runner) (err error) {
 	}
 
 	p.serve(p.config(address, node), r)
-	p.flows.transport.set(p.service)
-	p.policies.ask.set(p.service.AskPolicy)
+	p.flowTransport.set(p.service)
+	p.askPolicy.set(p.service.AskPolicy)
 
 	r.problems.Register(p.service.Keys.Problems)
-	r.Go(func(ctx context.Context) error { return p.keyring.syncer.RepairPeers(ctx, p.service.Keys.Repair) })
-	r.Go(func(ctx context.Context) error { return p.encryption.proofs.Run(ctx, p.proveAddress) })
+	r.Go(func(ctx context.Context) error { return p.keyring.RepairPeers(ctx, p.service.Keys.Repair) })
+	r.Go(func(ctx context.Context) error { return p.proofs.Run(ctx, p.proveAddress) })
 	r.ReportResources(p.aliasUsage)
-	r.Go(infallible(p.datapath.reached.Run))
+	r.Go(infallible(p.reachedIPs.Run))
 	return nil
 }
 
 func (p *peeringPart) serve(cfg peering.Config, r *runner) {
 	p.service = peering.New(cfg)
-	if p.clusterID.assigned {
-		p.service.Renumber = p.clusterID.renumber
+	if p.cfg.nodeCredentials() {
+		p.signer = p.service.SignServer
+	}
+	if p.idAssigned {
+		p.service.Renumber = p.renumber
 	}
 
 	r.api.AddRoutes(p.caHolderRoutes().Handle)
@@ -108,15 +134,14 @@ func (p *peeringPart) Close() error {
 
 func (p *peeringPart) config(address netip.AddrPort, node *peering.NodeConfig) peering.Config {
 	c := p.cfg
-	channels := p.store.channels
-	member := p.gossip.member
-	left := leftovers{tables: p.tables, channels: channels, bpf: p.datapath.bpf}
+	member := p.gossip
+	left := leftovers{tables: p.tables, channels: p.channels, bpf: p.bpf}
 	return peering.Config{
-		Self: p.node.info.NodeName(), Mesh: c.Gossip.Mesh, Cluster: p.node.clusterInfo,
-		Store: p.store.client, StoreEndpoints: c.Peering.StoreEndpoints, Resolve: p.etcd.resolveEndpoints,
+		Self: p.node.NodeName(), Mesh: c.Gossip.Mesh, Cluster: p.claims.Self,
+		Store: p.store, StoreEndpoints: c.Peering.StoreEndpoints, Resolve: p.etcd.resolveEndpoints,
 		Address: address, Endpoints: p.endpoints, Known: p.endpointsOf, Exposure: p.exposure,
-		TransitEndpoints: c.Peering.TransitEndpoints, DialTransit: p.transit.dial,
-		TransitChanged: p.transit.client.Kick, TransitProxy: c.Transit.LoadProxy,
+		TransitEndpoints: c.Peering.TransitEndpoints, DialTransit: p.dialTransit,
+		TransitChanged: p.transit.Kick, TransitProxy: c.Transit.LoadProxy,
 		Administer: p.administer, Aliases: c.Peering.Aliases, Networks: p.networksToAvoid, Reached: p.reached,
 		Ring:  member.Ring,
 		Adopt: member.AdoptRing,
@@ -127,10 +152,10 @@ func (p *peeringPart) config(address netip.AddrPort, node *peering.NodeConfig) p
 		ProbedRTT:    func(peer string) time.Duration { return p.watches.get().ProbedRTT(peer) },
 		Forgotten:    left.await,
 		Applied:      func(peer string) records.Applied { return p.applied.get()(peer, left) },
-		AnswerPolicy: p.policies.enforcer.Answer, AnswerFlows: p.flows.mesh.Answer,
-		ServeEtcdProxy: channels.ServeEtcdProxy,
+		AnswerPolicy: p.policies.Answer, AnswerFlows: p.fanout.Answer,
+		ServeEtcdProxy: p.channels.ServeEtcdProxy,
 		Follows: func(cluster, user string) bool {
-			c := channels.Get(cluster)
+			c := p.channels.Get(cluster)
 			return c != nil && !c.Local && c.Peer().User == user
 		},
 		Node: node, Now: p.clock.Now, Log: p.log.With("from", "peering"),
@@ -139,12 +164,16 @@ func (p *peeringPart) config(address netip.AddrPort, node *peering.NodeConfig) p
 
 // proveAddress implements tunnels.Prover.
 func (p *peeringPart) proveAddress(ctx context.Context, n identity.Node) error {
-	channel := p.store.channels.Get(n.Cluster)
+	channel := p.channels.Get(n.Cluster)
 	if channel == nil {
 		return fmt.Errorf("cluster %s is not connected", n.Cluster)
 	}
 	endpoint := netip.AddrPortFrom(n.Address, cmp.Or(n.PeeringPort, p.cfg.Peering.Port))
 	return p.service.ProveAddress(ctx, channel.Peer(), endpoint)
+}
+
+func (p *peeringPart) dialTransit(ctx context.Context, cluster, service, address string) (net.Conn, error) {
+	return p.transit.Dial(ctx, transit.Target{Cluster: cluster, Service: transit.Service(service), Address: address})
 }
 
 // endpoints returns this cluster's peering API endpoints: the configured

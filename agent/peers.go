@@ -5,11 +5,22 @@ import (
 	"log/slog"
 	"net/netip"
 
+	"causeway/agent/internal/exports"
+	"causeway/agent/internal/history"
+	"causeway/agent/internal/links"
+	"causeway/agent/internal/outages"
 	"causeway/agent/internal/peerapi"
 	"causeway/agent/internal/peers"
 	"causeway/agent/internal/problems"
+	"causeway/agent/internal/tunnels"
 	"causeway/agent/internal/wallclock"
+	"causeway/clustermesh"
+	"causeway/clustermesh/gossip"
+	"causeway/clustermesh/peering"
+	"causeway/clustermesh/peering/addressplan"
+	"causeway/clustermesh/peering/records"
 	"causeway/clustermesh/table"
+	"causeway/identity"
 	"causeway/internal/problem"
 	"causeway/observe/api"
 	"causeway/tunnel/transit"
@@ -21,25 +32,30 @@ import (
 // Its followers run from Start on, so every part that they call comes before it.
 type peersPart struct {
 	noClose
-	cfg         Config
-	log         *slog.Logger
-	clock       wallclock.Clock
-	tables      *table.Tables
-	refusals    *table.Refusals
-	credentials *credentialsPart
-	etcd        *etcdPart
-	store       *storePart
-	transit     *transitPart
-	encryption  *encryptionPart
-	node        *nodePart
-	lastKnown   *lastKnownPart
-	probes      *probesPart
-	gossip      *gossipPart
-	outages     *outagesPart
-	peering     *peeringPart
-	prune       *prunePart
-	followers   *followersPart
-	scopes      *scopesPart
+	cfg           Config
+	log           *slog.Logger
+	clock         wallclock.Clock
+	tables        *table.Tables
+	refusals      *table.Refusals
+	credentials   *credentialsPart
+	etcd          *etcdPart
+	channels      *peers.Channels
+	transit       *transit.Client
+	tunnelPorts   *tunnels.Ports
+	node          identity.Node
+	claims        *clustermesh.Claims
+	own           *clustermesh.Own
+	lastKnown     *lastKnownPart
+	links         *links.Links
+	gossip        *gossip.Gossip
+	outageMonitor *outages.Monitor
+	peering       *peering.Service
+	networks      func() ([]addressplan.Network, error)
+	peerWatches   *callback[peerWatches]
+	peerApplied   *callback[func(peer string, left leftovers) records.Applied]
+	prune         *prunePart
+	followers     *followersPart
+	scopes        *exports.ScopeWriter
 
 	watches *peers.Peers
 }
@@ -55,7 +71,7 @@ func (p *peersPart) Start(ctx context.Context, r *runner) error {
 
 func (p *peersPart) config(ctx context.Context) peers.Config {
 	k := p.cfg.KVStore
-	service := p.peering.service
+	service := p.peering
 	var attached func() ([]netip.Prefix, error)
 	if p.cfg.Joined {
 		attached = p.cfg.attachedNetworks
@@ -63,26 +79,26 @@ func (p *peersPart) config(ctx context.Context) peers.Config {
 
 	return peers.Config{
 		Attached: attached, Interfaces: interfaces, SubnetsChanged: p.followers.rangesChanged,
-		Self: p.node.info.NodeName(), Channels: p.store.channels, Tables: p.tables, Refusals: p.refusals,
-		Claims: p.node.claims,
+		Self: p.node.NodeName(), Channels: p.channels, Tables: p.tables, Refusals: p.refusals,
+		Claims: p.claims,
 		Dir:    p.cfg.peersDir(), Quota: p.cfg.Peering.Quota, MeshPort: p.cfg.Gossip.MeshPort,
 		Endpoints: k.Endpoints, CAFile: k.CAFile, CertFile: k.CertFile, KeyFile: k.KeyFile,
 		RenewOwn: p.credentials.renewOwn(), TryCert: p.etcd.tryCert,
-		Follow: p.followers.newFollower, Changed: p.changed, Networks: p.peering.networks,
+		Follow: p.followers.newFollower, Changed: p.changed, Networks: p.networks,
 		Peering: service, DialProxy: service.DialEtcdProxy, StoreDialer: service.StoreDialer,
 		OwnTransit: service.OwnTransit, RTT: service.RTT, WatchAccess: service.Decisions.WatchAccess,
 		DynamicAddress: p.cfg.Node.Interface != "",
-		Aliased:        func(ids []int) { p.node.own.SetAliased(ctx, ids) },
-		TransitStatus:  func(cluster string) transit.PeerStatus { return p.transit.client.Status().Peer(cluster) },
-		Gossip:         p.gossip.member, Links: p.probes.links, Ports: p.encryption.ports, Now: p.clock.Now, Log: p.log,
-		CheckNodes: p.outages.monitor.CheckCluster, Guard: p.scopes.keeper.Guard, SetScopes: p.gossip.member.SetScopes,
+		Aliased:        func(ids []int) { p.own.SetAliased(ctx, ids) },
+		TransitStatus:  func(cluster string) transit.PeerStatus { return p.transit.Status().Peer(cluster) },
+		Gossip:         p.gossip, Links: p.links, Ports: p.tunnelPorts, Now: p.clock.Now, Log: p.log,
+		CheckNodes: p.outageMonitor.CheckCluster, Guard: p.scopes.Guard, SetScopes: p.gossip.SetScopes,
 	}
 }
 
 func (p *peersPart) watch(ctx context.Context, cfg peers.Config, r *runner) error {
 	p.watches = peers.New(ctx, cfg)
-	p.peering.watches.set(p.watches)
-	p.peering.applied.set(p.applied)
+	p.peerWatches.set(p.watches)
+	p.peerApplied.set(p.applied)
 
 	if err := p.watches.Restore(); err != nil {
 		return err
@@ -98,7 +114,7 @@ func (p *peersPart) watch(ctx context.Context, cfg peers.Config, r *runner) erro
 // changed updates the state that depends on the set of peers.
 func (p *peersPart) changed() {
 	p.lastKnown.removeFormerPeers()
-	p.transit.client.Kick()
+	p.transit.Kick()
 	p.followers.rangesChanged()
 	p.prune.pruneAll()
 }
@@ -106,23 +122,23 @@ func (p *peersPart) changed() {
 // peerAPIPart serves the peers' states, their certificates and their troubleshooting.
 type peerAPIPart struct {
 	noClose
-	clock   wallclock.Clock
-	tables  *table.Tables
-	store   *storePart
-	transit *transitPart
-	node    *nodePart
-	history *historyPart
-	gossip  *gossipPart
-	outages *outagesPart
-	peers   *peersPart
+	clock         wallclock.Clock
+	tables        *table.Tables
+	channels      *peers.Channels
+	transit       *transit.Client
+	node          identity.Node
+	history       *history.Recorder
+	gossip        *gossip.Gossip
+	outageMonitor *outages.Monitor
+	peers         *peers.Peers
 }
 
 func (p *peerAPIPart) Start(_ context.Context, r *runner) error {
 	peerAPI := &peerapi.API{
-		Tables: p.tables, Self: p.node.info.NodeName(), Channels: p.store.channels, Now: p.clock.Now,
-		Peers: p.peers.watches, Certs: p.peers.watches.Certs, Transit: p.transit.client.Status,
-		StatesSeen: r.problems.PeerStatesSeen, Returned: p.history.recorder.PeerReturned,
-		Unreachable: func() []api.Unreachable { return p.outages.monitor.List(p.gossip.member.Overview().Unreachable) },
+		Tables: p.tables, Self: p.node.NodeName(), Channels: p.channels, Now: p.clock.Now,
+		Peers: p.peers, Certs: p.peers.Certs, Transit: p.transit.Status,
+		StatesSeen: r.problems.PeerStatesSeen, Returned: p.history.PeerReturned,
+		Unreachable: func() []api.Unreachable { return p.outageMonitor.List(p.gossip.Overview().Unreachable) },
 	}
 	peerAPI.Register(&r.api)
 	return nil

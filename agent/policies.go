@@ -11,16 +11,25 @@ import (
 	"strconv"
 	"strings"
 
+	gatewaypath "causeway/agent/internal/gateway/path"
+	gatewayrows "causeway/agent/internal/gateway/rows"
+	"causeway/agent/internal/inspectkeys"
+	"causeway/agent/internal/peers"
 	"causeway/agent/internal/policies"
 	"causeway/agent/internal/proxy"
 	"causeway/agent/internal/sections"
+	"causeway/agent/internal/services"
 	"causeway/agent/internal/wallclock"
+	"causeway/clustermesh"
 	"causeway/clustermesh/peering"
 	"causeway/clustermesh/peering/records"
 	"causeway/clustermesh/table"
+	"causeway/datapath"
 	"causeway/identity"
 	"causeway/identity/nodeapi"
 	"causeway/internal/ports"
+	"causeway/k8s/watch"
+	"causeway/kvstore"
 	"causeway/observe/api"
 )
 
@@ -28,19 +37,24 @@ import (
 // wait for the proxy.
 type policiesPart struct {
 	noClose
-	cfg         Config
-	log         *slog.Logger
-	clock       wallclock.Clock
-	tables      *table.Tables
-	cilium      *ciliumPart
-	store       *storePart
-	datapath    *datapathPart
-	node        *nodePart
-	gatewayRows *gatewayRowsPart
-	services    *servicesPart
-	kubernetes  *kubernetesPart
-	gatewayPath *gatewayPathPart
-	inspection  *inspectionPart
+	cfg               Config
+	log               *slog.Logger
+	clock             wallclock.Clock
+	tables            *table.Tables
+	cilium            ciliumSetup
+	store             kvstore.Store
+	channels          *peers.Channels
+	bpf               *datapath.Datapath
+	noTransit         bool
+	node              identity.Node
+	own               *clustermesh.Own
+	encryptInCluster  func(context.Context, encryptionReason, bool)
+	gatewayRows       *gatewayrows.Rows
+	balancer          *services.Deriver
+	kubernetes        *watch.Source
+	gatewayPath       *gatewaypath.Path
+	inspectionKeys    *inspectkeys.Keyring
+	inspectionSecrets *inspectkeys.Store
 
 	// ask sends a query to a peer, through the service that also delivers the peers' queries.
 	ask callback[func(context.Context, records.Peer, []byte) ([]byte, error)]
@@ -55,11 +69,11 @@ func (p *policiesPart) Start(ctx context.Context, r *runner) error {
 	if err != nil {
 		return err
 	}
-	cfg.Kernel = p.datapath.bpf.Policies()
-	cfg.RecentFlows = p.datapath.bpf.RecentFlows
-	cfg.HasRoutes = func() bool { return p.gatewayRows.rows.Listed() || p.gatewayRows.rows.Restored() }
+	cfg.Kernel = p.bpf.Policies()
+	cfg.RecentFlows = p.bpf.RecentFlows
+	cfg.HasRoutes = func() bool { return p.gatewayRows.Listed() || p.gatewayRows.Restored() }
 	if proxy.Runs06(ctx, p.cfg.proxyDir()) || proxy.Runs06(ctx, p.cfg.gatewayDir()) {
-		cfg.Proxies06 = p.node.info.PodSides()
+		cfg.Proxies06 = p.node.PodSides()
 	}
 	return p.enforce(cfg, r)
 }
@@ -68,22 +82,22 @@ func (p *policiesPart) config(ctx context.Context) (_ policies.Config, err error
 	c := p.cfg
 	meshPorts := []uint16{c.Gossip.Port, c.Gossip.MeshPort, c.Peering.Port, c.Transit.ClusterPort}
 	cfg := policies.Config{
-		Tables: p.tables, Node: p.node.info,
-		Store: p.store.client, Listed: p.store.channels.OwnListed(), Mesh: p.store.channels,
+		Tables: p.tables, Node: p.node,
+		Store: p.store, Listed: p.channels.OwnListed(), Mesh: p.channels,
 		File: filepath.Join(c.StateDir, "policies.json"), Log: p.log, Now: p.clock.Now, Cilium: p.cilium.primary,
-		Keys: p.inspection.keys, Secrets: p.inspection.secrets, Mode: c.Policy.mode(),
+		Keys: p.inspectionKeys, Secrets: p.inspectionSecrets, Mode: c.Policy.mode(),
 		MeshPorts:      append(meshPorts, p.cilium.wireGuardPorts...),
 		StorePorts:     append(storePorts(c.KVStore.Endpoints), c.ControlPorts.ports()...),
 		WireGuardPorts: p.cilium.wireGuardPorts, TransitPort: c.Transit.Port, PeerPorts: c.peerPorts(),
 		JoinedHost:         c.Joined,
-		SetPolicyFrontends: p.services.balancer.SetPolicyFrontends,
-		SharesCiliumPorts:  p.cilium.sharesPorts(),
+		SetPolicyFrontends: p.balancer.SetPolicyFrontends,
+		SharesCiliumPorts:  p.cilium.sharesPorts,
 		Masquerades:        c.Masquerade.applies, Announcer: p.announcer, Ask: p.askPeer,
-		PublishDenials: func(denials identity.PodDenials) { p.node.own.SetPodDenials(ctx, denials) },
+		PublishDenials: func(denials identity.PodDenials) { p.own.SetPodDenials(ctx, denials) },
 	}
-	cfg.EncryptInCluster = func(needed bool) { p.node.encryptInCluster(ctx, forAuthentication, needed) }
-	if source := p.kubernetes.source; source != nil {
-		cfg.OptionalMarker, cfg.NoTransit = api.OptionalMarker(c.Socket), p.datapath.noTransit()
+	cfg.EncryptInCluster = func(needed bool) { p.encryptInCluster(ctx, forAuthentication, needed) }
+	if source := p.kubernetes; source != nil {
+		cfg.OptionalMarker, cfg.NoTransit = api.OptionalMarker(c.Socket), p.noTransit
 		cfg.RunningPods = source.RunningPods
 		cfg.Kubernetes, err = source.Policies()
 		if err == nil && c.Cluster.Chained {
@@ -114,7 +128,7 @@ func (p *policiesPart) fillBundle(_ context.Context, b *sections.Bundle) {
 
 // announcer returns the node that announces a load balancer IP, or "".
 func (p *policiesPart) announcer(ip netip.Addr) string {
-	for _, announcement := range p.gatewayPath.path.Announcements() {
+	for _, announcement := range p.gatewayPath.Announcements() {
 		if announcement.Address == ip {
 			return announcement.Node
 		}
@@ -124,7 +138,7 @@ func (p *policiesPart) announcer(ip netip.Addr) string {
 
 // askPeer sends a policy query to another cluster.
 func (p *policiesPart) askPeer(ctx context.Context, cluster string, query []byte) ([]byte, error) {
-	c := p.store.channels.Get(cluster)
+	c := p.channels.Get(cluster)
 	if c == nil || c.Local {
 		return nil, fmt.Errorf("cluster %s is not connected", cluster)
 	}

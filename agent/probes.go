@@ -10,23 +10,27 @@ import (
 	"causeway/agent/internal/links"
 	"causeway/agent/internal/peers"
 	"causeway/agent/internal/problems"
+	"causeway/agent/internal/tunnels"
 	"causeway/clustermesh/table"
 	"causeway/datapath"
 	"causeway/identity"
 	"causeway/internal/problem"
+	"causeway/tunnel/transit"
 	"causeway/tunnel/underlay"
 )
 
 // probesPart probes the datapath to other nodes, to find blocked ports and path MTUs
 // and to measure RTTs.
 type probesPart struct {
-	cfg        Config
-	log        *slog.Logger
-	tables     *table.Tables
-	transit    *transitPart
-	datapath   *datapathPart
-	encryption *encryptionPart
-	node       *nodePart
+	cfg         Config
+	log         *slog.Logger
+	tables      *table.Tables
+	transit     *transit.Client
+	bpf         *datapath.Datapath
+	encryption  *tunnels.Encryption
+	tunnels     *tunnels.Deriver
+	tunnelPorts *tunnels.Ports
+	node        identity.Node
 
 	// blocked explains why a cluster cannot be reached, and doubt has a node checked.
 	// The parts that provide them send their probes through this one.
@@ -43,15 +47,15 @@ type probesPart struct {
 func (p *probesPart) Start(_ context.Context, r *runner) (err error) {
 	r.require(&p.blocked, &p.doubt)
 
-	if p.echo, err = p.datapath.bpf.OpenEcho(); err != nil {
+	if p.echo, err = p.bpf.OpenEcho(); err != nil {
 		return err
 	}
 	p.closeEcho = sync.OnceFunc(func() { _ = p.echo.Close() })
-	enc := p.encryption.enc
-	ports := p.encryption.ports
+	enc := p.encryption
+	ports := p.tunnelPorts
 	p.links = links.New(links.Config{
-		Tables: p.tables, Self: p.node.info.NodeName(), Echo: p.echo, MTU: enc.MTU(), MTUTo: p.mtuTo,
-		LinkDown: p.linkDown, Narrowed: p.encryption.tunnels.SetMTU, Renew: enc.Renew, Unlearn: p.unlearnMTU,
+		Tables: p.tables, Self: p.node.NodeName(), Echo: p.echo, MTU: enc.MTU(), MTUTo: p.mtuTo,
+		LinkDown: p.linkDown, Narrowed: p.tunnels.SetMTU, Renew: enc.Renew, Unlearn: p.unlearnMTU,
 		Closed: func(n identity.Node, _ time.Time) string { return p.blocked.get()(n.Cluster) },
 		Doubt:  func(n identity.NodeName) { p.doubt.get()(n) },
 	})
@@ -76,7 +80,7 @@ func (p *probesPart) problems() problem.List { return p.own.Problems() }
 // mtuTo implements links.Config.MTUTo. The tunnel within the cluster carries larger packets than
 // those to peers, if only the latter are encrypted.
 func (p *probesPart) mtuTo(n identity.Node) int {
-	enc := p.encryption.enc
+	enc := p.encryption
 	tunnels := p.tables.Tunnels
 	row, _, ok := tunnels.Get(p.tables.DB.ReadTxn(), tunnels.ByKey(n.NodeName().String()))
 	if ok && n.Cluster == p.cfg.Cluster.Name && row.Object.Mode == identity.TunnelPlain {
@@ -87,7 +91,7 @@ func (p *probesPart) mtuTo(n identity.Node) int {
 
 // unlearnMTU implements links.Config.Unlearn.
 func (p *probesPart) unlearnMTU(n identity.Node, timeout time.Duration) {
-	to := p.encryption.ports.Endpoint(n)
+	to := p.tunnelPorts.Endpoint(n)
 	if !to.IsValid() {
 		return
 	}
@@ -106,7 +110,7 @@ func (p *probesPart) unlearnMTU(n identity.Node, timeout time.Duration) {
 func (p *probesPart) linkDown(cluster string) bool {
 	nodes := p.tables.Nodes
 	for row := range nodes.Prefix(p.tables.DB.ReadTxn(), nodes.ByKey(cluster+"/")) {
-		return row.Object.Path == identity.PathTransit && !p.transit.client.Up(cluster)
+		return row.Object.Path == identity.PathTransit && !p.transit.Up(cluster)
 	}
 	return false
 }

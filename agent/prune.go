@@ -4,21 +4,28 @@ import (
 	"context"
 
 	"causeway/agent/internal/peers"
+	"causeway/agent/internal/pods"
+	"causeway/agent/internal/services"
+	"causeway/agent/internal/tunnels"
+	"causeway/clustermesh"
+	"causeway/k8s/watch"
+	"causeway/tunnel/transit"
 )
 
 // prunePart determines when a cluster's state from the previous run is stale, and
 // has the reconcilers remove it.
 type prunePart struct {
 	noClose
-	store       *storePart
-	transit     *transitPart
-	encryption  *encryptionPart
-	node        *nodePart
-	services    *servicesPart
-	kubernetes  *kubernetesPart
-	gatewayPath *gatewayPathPart
-	pods        *podsPart
-	gossip      *gossipPart
+	channels        *peers.Channels
+	transit         *transit.Client
+	tunnels         *tunnels.Deriver
+	own             *clustermesh.Own
+	balancer        *services.Deriver
+	kubernetes      *watch.Source
+	redirectsKnown  <-chan struct{}
+	wakeGatewayPath func()
+	pods            *pods.Pods
+	entriesComplete chan struct{}
 
 	// pruneAll asks all reconcilers to prune.
 	pruneAll func()
@@ -33,8 +40,8 @@ func (p *prunePart) Start(_ context.Context, r *runner) error {
 // cluster's kernel state that is not derived from it is stale.
 func (p *prunePart) storeSynced(ctx context.Context, c *peers.Channel) {
 	p.afterDerived(ctx, c, func() {
-		p.store.channels.SetSynced(c.ID)
-		p.transit.client.Kick()
+		p.channels.SetSynced(c.ID)
+		p.transit.Kick()
 		p.pruneAll()
 	})
 }
@@ -42,11 +49,11 @@ func (p *prunePart) storeSynced(ctx context.Context, c *peers.Channel) {
 // storeRestored handles a channel's last known entries, which make nothing stale.
 func (p *prunePart) storeRestored(ctx context.Context, c *peers.Channel) {
 	p.afterDerived(ctx, c, func() {
-		p.store.channels.SetRestored(c.ID)
+		p.channels.SetRestored(c.ID)
 		if c.Local {
-			p.transit.client.Kick()
+			p.transit.Kick()
 		}
-		p.gatewayPath.again()
+		p.wakeGatewayPath()
 	})
 }
 
@@ -55,24 +62,24 @@ func (p *prunePart) storeRestored(ctx context.Context, c *peers.Channel) {
 // synced too.
 func (p *prunePart) afterDerived(ctx context.Context, c *peers.Channel, done func()) {
 	// The derivation may wait for the gateway objects' translation, which waits for this.
-	p.store.channels.SetApplied(c.ID)
+	p.channels.SetApplied(c.ID)
 
 	derive := func() {
-		p.node.own.After(ctx, func() {
-			p.services.balancer.After(ctx, func() { p.encryption.tunnels.After(ctx, done) })
+		p.own.After(ctx, func() {
+			p.balancer.After(ctx, func() { p.tunnels.After(ctx, done) })
 		})
 	}
 	if c.Local {
-		p.node.own.After(ctx, func() { wakeUp(p.gossip.complete) })
+		p.own.After(ctx, func() { wakeUp(p.entriesComplete) })
 	}
-	if !c.Local || p.kubernetes.source == nil {
+	if !c.Local || p.kubernetes == nil {
 		derive()
 		return
 	}
 	go func() { // do not block the follower
-		sources := []<-chan struct{}{p.kubernetes.source.Synced(), p.pods.manager.HostPorts()}
-		if p.kubernetes.redirects != nil {
-			sources = append(sources, p.kubernetes.redirects)
+		sources := []<-chan struct{}{p.kubernetes.Synced(), p.pods.HostPorts()}
+		if p.redirectsKnown != nil {
+			sources = append(sources, p.redirectsKnown)
 		}
 		for _, complete := range sources {
 			if !awaitClosed(ctx, complete) {

@@ -9,7 +9,7 @@ import (
 )
 
 func TestReachedSurvivesARestart(t *testing.T) {
-	part := datapathPart{cfg: Config{StateDir: t.TempDir()}, cilium: &ciliumPart{}, log: slog.New(slog.DiscardHandler)}
+	part := datapathPart{cfg: Config{StateDir: t.TempDir()}, log: slog.New(slog.DiscardHandler)}
 	recent := netip.MustParseAddr("10.247.9.4")
 	old := netip.MustParseAddr("10.247.9.5")
 	part.newReached().Save(map[netip.Addr]time.Time{recent: time.Now(), old: time.Now().AddDate(0, -1, 0)})

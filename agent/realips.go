@@ -5,22 +5,27 @@ import (
 	"errors"
 	"net/netip"
 
+	"causeway/agent/internal/peers"
 	"causeway/agent/internal/realips"
+	"causeway/clustermesh"
 	"causeway/clustermesh/table"
+	"causeway/datapath"
 	"causeway/identity"
 	"causeway/tunnel/host"
+	"causeway/tunnel/upkeep"
 )
 
 // realIPsPart lets the host reach the real IPs of peers that are routed by address.
 type realIPsPart struct {
-	cfg      Config
-	tables   *table.Tables
-	store    *storePart
-	datapath *datapathPart
-	routes   *routesPart
-	upkeep   *upkeepPart
-	node     *nodePart
-	handover *handoverPart
+	cfg                Config
+	tables             *table.Tables
+	channels           *peers.Channels
+	bpf                *datapath.Datapath
+	routes             *host.Routes
+	inheritedPods      map[netip.Addr]identity.ClusterID
+	upkeep             *upkeep.Upkeep
+	claims             *clustermesh.Claims
+	handoverUnfinished func() (bool, <-chan struct{})
 
 	rules *host.PeerNodeRules
 }
@@ -30,20 +35,20 @@ func (p *realIPsPart) Start(_ context.Context, r *runner) (err error) {
 		return err
 	}
 	keeper := &realips.Reconciler{
-		Tables: p.tables, Cluster: p.cfg.Cluster.Name, Shared: p.node.claims.Shared, SetNodes: p.rules.Set,
+		Tables: p.tables, Cluster: p.cfg.Cluster.Name, Shared: p.claims.Shared, SetNodes: p.rules.Set,
 		SetPod: func(owner identity.ClusterID, ip netip.Addr, routed bool) error {
-			return errors.Join(p.routes.kernel.SetPod(owner, ip, routed), p.datapath.bpf.Addresses().Hold(owner, ip, routed))
+			return errors.Join(p.routes.SetPod(owner, ip, routed), p.bpf.Addresses().Hold(owner, ip, routed))
 		},
-		Suspended: p.handover.unfinished,
-		Complete:  p.store.channels.PeersUsable,
-		Inherited: p.routes.inheritedPods, Synced: p.store.channels.IsSynced,
+		Suspended: p.handoverUnfinished,
+		Complete:  p.channels.PeersUsable,
+		Inherited: p.inheritedPods, Synced: p.channels.IsSynced,
 	}
-	p.routes.inheritedPods = nil
-	p.routes.kernel.HasPod = keeper.HasPod
+	p.inheritedPods = nil
+	p.routes.HasPod = keeper.HasPod
 	r.problems.Register(keeper.Problems)
 	r.Go(keeper.RoutePods)
 	if p.cfg.Cluster.RouteByAddress {
-		p.upkeep.checks.Add(p.rules.Keep)
+		p.upkeep.Add(p.rules.Keep)
 		r.Go(keeper.ListNodes)
 	}
 	return nil

@@ -9,39 +9,46 @@ import (
 
 	"github.com/cilium/statedb"
 
+	"causeway/agent/internal/peers"
 	"causeway/agent/internal/services"
 	"causeway/agent/internal/tunnels"
 	"causeway/agent/internal/vacate"
 	"causeway/clustermesh"
 	"causeway/clustermesh/reconcile"
 	"causeway/clustermesh/table"
+	"causeway/datapath"
 	"causeway/identity"
+	"causeway/kvstore"
 	"causeway/lb"
+	"causeway/tunnel/host"
 )
 
 // reconcilersPart applies the tables to the kernel and to etcd.
 type reconcilersPart struct {
 	noClose
-	log        *slog.Logger
-	tables     *table.Tables
-	clusterID  *clusterIDPart
-	store      *storePart
-	nodeNumber *nodeNumberPart
-	datapath   *datapathPart
-	routes     *routesPart
-	encryption *encryptionPart
-	node       *nodePart
-	vacate     *vacatePart
+	log            *slog.Logger
+	tables         *table.Tables
+	store          kvstore.Store
+	idAssigned     bool
+	channels       *peers.Channels
+	numberTaken    chan struct{}
+	bpf            *datapath.Datapath
+	routes         *host.Routes
+	localAddresses *host.LocalAddresses
+	encryption     *tunnels.Encryption
+	node           identity.Node
+	vacate         *vacate.Guard
+	vacateTargets  *callback[*reconcile.Reconciler[lb.Target]]
 }
 
 func (p *reconcilersPart) Start(_ context.Context, r *runner) error {
-	d := p.datapath.bpf
+	d := p.bpf
 	t := p.tables
-	locals := p.routes.locals
+	locals := p.localAddresses
 	addReconciler(p, r, "tunnels", t.Tunnels,
-		reconcile.Chain[identity.Tunnel]{p.encryption.enc, d.Tunnels(), p.routes.kernel},
+		reconcile.Chain[identity.Tunnel]{p.encryption, d.Tunnels(), p.routes},
 		func(c *reconcile.Reconciler[identity.Tunnel]) { c.Moved = tunnels.Moved })
-	addReconciler(p, r, "addresses", t.Addresses, p.vacate.guard, func(c *reconcile.Reconciler[identity.Address]) {
+	addReconciler(p, r, "addresses", t.Addresses, p.vacate, func(c *reconcile.Reconciler[identity.Address]) {
 		p.configureAddresses(c, d.Addresses())
 	})
 	addReconciler(p, r, "endpoints", t.Endpoints, d.Endpoints(), configureEndpoints)
@@ -52,8 +59,8 @@ func (p *reconcilersPart) Start(_ context.Context, r *runner) error {
 		d.Targets(), services.FrontendsFirst{Tables: t, Frontends: d.Frontends()},
 	}, d.Targets())
 	addReconciler(p, r, "publications", t.Publications, &clustermesh.Publisher{
-		Store: p.store.client, Node: p.node.info, Assigned: p.clusterID.assigned,
-		NumberTaken: func() { wakeUp(p.nodeNumber.taken) },
+		Store: p.store, Node: p.node, Assigned: p.idAssigned,
+		NumberTaken: func() { wakeUp(p.numberTaken) },
 	}, nil)
 	return nil
 }
@@ -67,11 +74,11 @@ type addressBatches interface {
 }
 
 func (p *reconcilersPart) configureAddresses(c *reconcile.Reconciler[identity.Address], kernel addressBatches) {
-	self := p.node.info.NodeName()
+	self := p.node.NodeName()
 	c.NeedsPrune = kernel.HasInherited
 	c.BatchOnlyNew = true
 	c.UpdateAll = func(all iter.Seq[identity.Address]) error {
-		return p.vacate.guard.UpdateNew(all, kernel.Inherits, kernel.UpdateAll)
+		return p.vacate.UpdateNew(all, kernel.Inherits, kernel.UpdateAll)
 	}
 	c.Urgent = func(read statedb.ReadTxn) []*table.Row[identity.Address] { return p.tables.AddressRowsAt(read, self) }
 }
@@ -90,10 +97,10 @@ type programmedTargets interface {
 
 func (p *reconcilersPart) addTargets(r *runner, write reconcile.Target[lb.Target], kernel programmedTargets) {
 	t := p.tables
-	self := p.node.info.NodeName()
-	ordered := reconcile.Chain[lb.Target]{vacate.AddressesFirst{Guard: p.vacate.guard, Programmed: kernel.Has}, write}
+	self := p.node.NodeName()
+	ordered := reconcile.Chain[lb.Target]{vacate.AddressesFirst{Guard: p.vacate, Programmed: kernel.Has}, write}
 	addReconciler(p, r, "targets", t.Targets, ordered, func(c *reconcile.Reconciler[lb.Target]) {
-		p.vacate.targets.set(c)
+		p.vacateTargets.set(c)
 		c.NeedsPrune = kernel.HasInherited
 		c.Urgent = func(read statedb.ReadTxn) []*table.Row[lb.Target] {
 			// A quarantine must wait for the targets that take over.
@@ -111,10 +118,10 @@ func addReconciler[T any](
 	p *reconcilersPart, r *runner, name string, rows table.Table[T], target reconcile.Target[T],
 	configure func(*reconcile.Reconciler[T]),
 ) {
-	mayPrune := p.store.channels.IsSynced
+	mayPrune := p.channels.IsSynced
 	switch any(rows).(type) {
 	case table.Table[lb.Frontend], table.Table[lb.Target]:
-		mayPrune = p.store.channels.MayPruneServices
+		mayPrune = p.channels.MayPruneServices
 	}
 
 	reconciler := reconcile.New(name, p.tables, rows, target, mayPrune, p.log)

@@ -6,8 +6,10 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"causeway/agent/internal/server"
 	"causeway/clustermesh/table"
 	"causeway/k8s/relay"
+	"causeway/k8s/watch"
 )
 
 // remoteAPIPart serves users who reach the agent through the Kubernetes API server.
@@ -16,12 +18,12 @@ type remoteAPIPart struct {
 	cfg        Config
 	log        *slog.Logger
 	tables     *table.Tables
-	localAPI   *localAPIPart
-	kubernetes *kubernetesPart
+	server     *server.Server
+	kubernetes *watch.Source
 }
 
 func (p *remoteAPIPart) Start(_ context.Context, r *runner) error {
-	if p.kubernetes.source != nil {
+	if p.kubernetes != nil {
 		r.Go(p.serve)
 	}
 	return nil
@@ -34,12 +36,12 @@ func (p *remoteAPIPart) serve(ctx context.Context) error {
 		}
 		return names
 	}
-	calls, err := relay.NewServer(p.kubernetes.source.REST(), p.cfg.Node.Name, alive, p.log)
+	calls, err := relay.NewServer(p.kubernetes.REST(), p.cfg.Node.Name, alive, p.log)
 	if err != nil {
 		return err
 	}
 	tasks, ctx := errgroup.WithContext(ctx)
-	local := p.localAPI.server
+	local := p.server
 	tasks.Go(func() error { return calls.Run(ctx) })
 	tasks.Go(func() error { return local.ServeRemote(ctx, calls.Listener(relay.Queries), false) })
 	tasks.Go(func() error { return local.ServeRemote(ctx, calls.Listener(relay.Commands), true) })

@@ -11,6 +11,7 @@ import (
 	"causeway/identity/pki"
 	"causeway/internal/helmvalues"
 	"causeway/internal/wait"
+	"causeway/kvstore"
 	"causeway/observe/api"
 )
 
@@ -19,9 +20,9 @@ import (
 // [nodecreds.ErrChanged].
 type renewalPart struct {
 	noClose
-	cfg         Config
-	credentials *credentialsPart
-	etcd        *etcdPart
+	cfg     Config
+	renewer *nodecreds.Renewer
+	store   kvstore.Store
 
 	// mode is the cluster's credential mode, once it has been read.
 	mode atomic.Pointer[string]
@@ -35,14 +36,14 @@ func (p *renewalPart) Start(_ context.Context, r *runner) error {
 	r.api.AddRoute(api.PathCredentials+"/", p.rejectCommand)
 
 	if p.cfg.nodeCredentials() {
-		r.GoNow(func(ctx context.Context) error { return p.credentials.keeper.Run(ctx, p.etcd.client) })
+		r.GoNow(func(ctx context.Context) error { return p.renewer.Run(ctx, p.store) })
 	}
 	r.GoNow(p.watchMode)
 	return nil
 }
 
 func (p *renewalPart) watchMode(ctx context.Context) error {
-	return nodecreds.WatchMode(ctx, p.etcd.client, func(mode string) error {
+	return nodecreds.WatchMode(ctx, p.store, func(mode string) error {
 		p.mode.Store(&mode)
 		if mode != api.CredentialsMigrating {
 			return nil
@@ -53,9 +54,9 @@ func (p *renewalPart) watchMode(ctx context.Context) error {
 
 // migrate takes this node's next step away from shared credentials.
 func (p *renewalPart) migrate(ctx context.Context) error {
-	for k := p.credentials.keeper; k != nil && ctx.Err() == nil; wait.Sleep(ctx, time.Second) {
+	for k := p.renewer; k != nil && ctx.Err() == nil; wait.Sleep(ctx, time.Second) {
 		if p.cfg.nodeCredentials() {
-			if nodecreds.MarkMigrated(ctx, p.etcd.client, p.cfg.Node.Name) == nil {
+			if nodecreds.MarkMigrated(ctx, p.store, p.cfg.Node.Name) == nil {
 				return nil
 			}
 		} else if k.Renew(ctx) == nil {

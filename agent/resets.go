@@ -7,9 +7,15 @@ import (
 	"path/filepath"
 	"time"
 
+	"causeway/agent/internal/pathcheck"
+	"causeway/agent/internal/peers"
+	"causeway/agent/internal/proxy"
 	"causeway/agent/internal/resets"
 	"causeway/agent/internal/sections"
+	"causeway/agent/internal/services"
 	"causeway/clustermesh/table"
+	"causeway/datapath"
+	"causeway/identity"
 	"causeway/lb/l7/state"
 )
 
@@ -17,26 +23,25 @@ import (
 // active-passive Services after a failback.
 type resetsPart struct {
 	noClose
-	cfg          Config
-	log          *slog.Logger
-	tables       *table.Tables
-	store        *storePart
-	datapath     *datapathPart
-	node         *nodePart
-	services     *servicesPart
-	pathCheck    *pathCheckPart
-	gatewayProxy *gatewayProxyPart
-	l7Proxy      *l7ProxyPart
+	cfg            Config
+	log            *slog.Logger
+	tables         *table.Tables
+	channels       *peers.Channels
+	bpf            *datapath.Datapath
+	node           identity.Node
+	balancer       *services.Deriver
+	pathCheck      *pathcheck.Checker
+	gatewayProxies *proxy.Proxies
+	podProxies     *proxy.Proxies
 }
 
 func (p *resetsPart) Start(ctx context.Context, r *runner) error {
-	bpf := p.datapath.bpf
-	l7 := p.l7Proxy.proxies
-	gateway := p.gatewayProxy.proxies
+	l7 := p.podProxies
+	gateway := p.gatewayProxies
 	resetter := resets.New(resets.Config{
-		Tables: p.tables, Self: p.node.info.NodeName(), View: p.services.balancer.View,
+		Tables: p.tables, Self: p.node.NodeName(), View: p.balancer.View,
 		File: filepath.Join(p.cfg.StateDir, "outages.json"), Log: p.log,
-		Sockets: bpf.ResetSockets, External: bpf.ResetExternal,
+		Sockets: p.bpf.ResetSockets, External: p.bpf.ResetExternal,
 		Proxies: func(ctx context.Context, outages []state.Outage, counts []int) error {
 			return errors.Join(l7.Reset(ctx, outages, counts), gateway.Reset(ctx, outages, counts))
 		},
@@ -46,9 +51,9 @@ func (p *resetsPart) Start(ctx context.Context, r *runner) error {
 	failbacks := resets.NewFailbacks(resets.FailbackConfig{
 		Tables: p.tables, Cluster: p.cfg.Cluster.Name, Log: p.log,
 		Synced: func(cluster string) bool {
-			return p.store.channels.AllUsable(started) && p.store.channels.Settled(cluster)
+			return p.channels.AllUsable(started) && p.channels.Settled(cluster)
 		},
-		Verify: p.pathCheck.checker.Verify, Selects: bpf.Frontends().Selects, Reset: bpf.ResetActive,
+		Verify: p.pathCheck.Verify, Selects: p.bpf.Frontends().Selects, Reset: p.bpf.ResetActive,
 		Proxies: []resets.ProxyFailback{l7.FailBack, gateway.FailBack},
 	})
 

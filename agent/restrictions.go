@@ -5,9 +5,15 @@ import (
 	"log/slog"
 
 	"causeway/agent/internal/gateway/restricted"
+	gatewayrows "causeway/agent/internal/gateway/rows"
+	"causeway/agent/internal/peers"
+	"causeway/agent/internal/proxy"
+	"causeway/clustermesh"
 	"causeway/clustermesh/table"
+	"causeway/datapath"
 	"causeway/internal/problem"
 	"causeway/tunnel/host"
+	"causeway/tunnel/upkeep"
 )
 
 // restrictionsPart keeps traffic from bypassing the Services' access controls.
@@ -15,13 +21,13 @@ type restrictionsPart struct {
 	cfg         Config
 	log         *slog.Logger
 	tables      *table.Tables
-	cilium      *ciliumPart
-	store       *storePart
-	datapath    *datapathPart
-	upkeep      *upkeepPart
-	node        *nodePart
-	gatewayRows *gatewayRowsPart
-	l7Proxy     *l7ProxyPart
+	cilium      ciliumSetup
+	channels    *peers.Channels
+	bpf         *datapath.Datapath
+	upkeep      *upkeep.Upkeep
+	own         *clustermesh.Own
+	gatewayRows *gatewayrows.Rows
+	podProxies  *proxy.Proxies
 
 	rules *host.RestrictedRules
 }
@@ -32,12 +38,12 @@ func (p *restrictionsPart) Start(_ context.Context, r *runner) (err error) {
 	}
 	keeper := restricted.New(restricted.Config{
 		Tables: p.tables, Cluster: p.cfg.Cluster.Name, Log: p.log,
-		Complete: p.store.channels.OwnUsable(),
-		SetRules: p.rules.Set, Reset: p.datapath.bpf.ResetUnproxied,
-		ProxyOutage: p.l7Proxy.proxies.Outage, Cilium: p.cilium.primary,
-		Publish: p.node.own.SetBypasses,
+		Complete: p.channels.OwnUsable(),
+		SetRules: p.rules.Set, Reset: p.bpf.ResetUnproxied,
+		ProxyOutage: p.podProxies.Outage, Cilium: p.cilium.primary,
+		Publish: p.own.SetBypasses,
 	})
-	p.upkeep.checks.Add(p.rules.Keep)
+	p.upkeep.Add(p.rules.Keep)
 	r.problems.Register(keeper.Closed, keeper.Bypasses, p.outdated, keeper.Withheld)
 	r.Go(keeper.Run)
 	return nil
@@ -47,7 +53,7 @@ func (p *restrictionsPart) Close() error { return p.rules.Close() }
 
 // outdated reports a node that has started without etcd, in a cluster with routes.
 func (p *restrictionsPart) outdated() problem.List {
-	if rows := p.gatewayRows.rows; !rows.Restored() || rows.Listed() {
+	if rows := p.gatewayRows; !rows.Restored() || rows.Listed() {
 		return nil
 	}
 	return problem.List{problem.New(problem.Policy,

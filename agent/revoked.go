@@ -3,22 +3,24 @@ package agent
 import (
 	"context"
 
+	"causeway/agent/internal/liveness"
 	"causeway/clustermesh/ca/nodecreds"
 	"causeway/identity"
+	"causeway/kvstore"
 )
 
 // revokedPart quarantines the backends on this cluster's revoked nodes. Kubernetes
 // still lists them as ready, and gossip no longer knows those nodes.
 type revokedPart struct {
 	noClose
-	cfg    Config
-	store  *storePart
-	gossip *gossipPart
+	cfg      Config
+	store    kvstore.Store
+	liveness *liveness.Writer
 }
 
 func (p *revokedPart) Start(_ context.Context, r *runner) error {
 	if p.cfg.Kubernetes.Enabled() && p.cfg.nodeCredentials() {
-		r.Go(infallible(func(ctx context.Context) { nodecreds.WatchRevoked(ctx, p.store.client, p.quarantine) }))
+		r.Go(infallible(func(ctx context.Context) { nodecreds.WatchRevoked(ctx, p.store, p.quarantine) }))
 	}
 	return nil
 }
@@ -32,5 +34,5 @@ func (p *revokedPart) quarantine(names []string) {
 			})
 		}
 	}
-	p.gossip.liveness.SetRevoked(rows)
+	p.liveness.SetRevoked(rows)
 }

@@ -7,8 +7,10 @@ import (
 	"path/filepath"
 	"time"
 
+	"causeway/agent/internal/peers"
 	"causeway/agent/internal/statefile"
 	"causeway/clustermesh"
+	"causeway/kvstore"
 )
 
 const (
@@ -24,11 +26,12 @@ const (
 // etcds.
 type rosterPart struct {
 	noClose
-	cfg    Config
-	log    *slog.Logger
-	roster *clustermesh.Roster
-	store  *storePart
-	peers  *peersPart
+	cfg      Config
+	log      *slog.Logger
+	roster   *clustermesh.Roster
+	store    kvstore.Store
+	channels *peers.Channels
+	peers    *peers.Peers
 }
 
 func (p *rosterPart) Start(_ context.Context, r *runner) error {
@@ -45,8 +48,8 @@ func (p *rosterPart) run(ctx context.Context) error {
 		p.awaitOwnListing(ctx)
 	}
 	p.roster.Run(ctx, func() {
-		p.peers.watches.Share(p.roster)
-		if small == p.roster.Small() || !p.store.channels.Own().Follower.State().Synced {
+		p.peers.Share(p.roster)
+		if small == p.roster.Small() || !p.channels.Own().Follower.State().Synced {
 			return
 		}
 		small = !small
@@ -60,12 +63,12 @@ func (p *rosterPart) run(ctx context.Context) error {
 func (p *rosterPart) awaitOwnListing(ctx context.Context) {
 	for started := time.Now(); ; {
 		select {
-		case <-p.store.channels.OwnListed():
+		case <-p.channels.OwnListed():
 			return
 		case <-ctx.Done():
 			return
 		case <-time.After(rosterOfflineTimeout):
-			if !p.store.client.Status().Connected || time.Since(started) > rosterTimeout {
+			if !p.store.Status().Connected || time.Since(started) > rosterTimeout {
 				return
 			}
 		}

@@ -6,10 +6,13 @@ import (
 	"time"
 
 	"causeway/agent/internal/exports"
+	"causeway/agent/internal/peers"
 	"causeway/clustermesh/table"
 	"causeway/clustermesh/visibility"
+	"causeway/datapath"
 	"causeway/identity"
 	"causeway/k8s/watch"
+	"causeway/kvstore"
 	"causeway/lb"
 	"causeway/observe/api"
 )
@@ -20,27 +23,28 @@ const visibleTimeout = 10 * time.Second
 // scopesPart tells the datapath what peers reach: the node's open ports, and their export scopes.
 type scopesPart struct {
 	noClose
-	cfg        Config
-	tables     *table.Tables
-	store      *storePart
-	datapath   *datapathPart
-	node       *nodePart
-	kubernetes *kubernetesPart
+	cfg              Config
+	tables           *table.Tables
+	store            kvstore.Store
+	channels         *peers.Channels
+	bpf              *datapath.Datapath
+	node             identity.Node
+	kubernetes       *watch.Source
+	kubernetesSynced <-chan struct{}
 
 	keeper *exports.ScopeWriter
 }
 
 func (p *scopesPart) Start(_ context.Context, r *runner) error {
-	channels := p.store.channels
 	cfg := exports.Config{
-		Tables: p.tables, Node: p.node.info, Kernel: p.datapath.bpf.Scopes(),
+		Tables: p.tables, Node: p.node, Kernel: p.bpf.Scopes(),
 		AgentPorts: p.cfg.peerPorts(), MayServe: p.mayServe,
-		Complete: channels.OwnUsable(), Gone: channels.Gone,
+		Complete: p.channels.OwnUsable(), Gone: p.channels.Gone,
 	}
-	if p.kubernetes.source != nil {
+	if p.kubernetes != nil {
 		cfg.HostPorts = p.chainedHostPorts
-		cfg.PodsChanged = p.kubernetes.source.PodsChanged
-		cfg.PortsComplete = []<-chan struct{}{p.kubernetes.synced, p.kubernetes.source.PodsListed()}
+		cfg.PodsChanged = p.kubernetes.PodsChanged
+		cfg.PortsComplete = []<-chan struct{}{p.kubernetesSynced, p.kubernetes.PodsListed()}
 	}
 	p.keeper = exports.New(cfg)
 
@@ -55,10 +59,10 @@ func (p *scopesPart) Start(_ context.Context, r *runner) error {
 
 // mayServe accepts host-network pods. Without Kubernetes, only administrators declare backends.
 func (p *scopesPart) mayServe(b lb.Backend) bool {
-	if p.kubernetes.source == nil {
+	if p.kubernetes == nil {
 		return true
 	}
-	_, _, isHostPod := p.kubernetes.source.HostPod(b)
+	_, _, isHostPod := p.kubernetes.HostPod(b)
 	return isHostPod
 }
 
@@ -78,7 +82,7 @@ func (p *scopesPart) chainedHostPorts(attached []identity.Endpoint) (ports []exp
 		}
 	}
 
-	source := p.kubernetes.source
+	source := p.kubernetes
 	running, _ := source.RunningPods()
 	for _, pod := range running {
 		add(pod.Namespace, pod.HostPorts)
@@ -94,13 +98,13 @@ func (c *Config) peerPorts() []uint16 { return []uint16{c.Gossip.MeshPort, c.Pee
 
 // visibleTo lists what a peer can read, with the filter that etcd applies to it.
 func (p *scopesPart) visibleTo(ctx context.Context, peer string) (api.PeerVisible, error) {
-	c := p.store.channels.Get(peer)
+	c := p.channels.Get(peer)
 	if c == nil || c.Local {
 		return api.PeerVisible{}, api.Missing("cluster %.80q is not a connected peer", peer)
 	}
 	ctx, cancel := context.WithTimeout(ctx, visibleTimeout)
 	defer cancel()
-	l, err := visibility.List(ctx, p.store.client, p.cfg.Cluster.Name, peer, c.Peer().Scope.Export)
+	l, err := visibility.List(ctx, p.store, p.cfg.Cluster.Name, peer, c.Peer().Scope.Export)
 	if err != nil {
 		return api.PeerVisible{}, api.Unavailable("%w", err)
 	}

@@ -5,30 +5,40 @@ import (
 	"log/slog"
 	"net"
 
+	"causeway/agent/internal/external"
+	gatewayrows "causeway/agent/internal/gateway/rows"
 	"causeway/agent/internal/peers"
+	"causeway/agent/internal/proxy"
 	"causeway/agent/internal/serviceapi"
 	"causeway/agent/internal/services"
 	"causeway/agent/internal/vacate"
 	"causeway/clustermesh"
 	"causeway/clustermesh/table"
+	"causeway/datapath"
+	"causeway/identity"
 	"causeway/internal/cilium"
+	"causeway/kvstore"
 	"causeway/lb"
+	"causeway/tunnel/host"
 	"causeway/tunnel/upkeep"
 )
 
 // servicesPart derives the frontends and targets that this node translates.
 type servicesPart struct {
 	noClose
-	cfg         Config
-	log         *slog.Logger
-	tables      *table.Tables
-	refusals    *table.Refusals
-	cilium      *ciliumPart
-	store       *storePart
-	routes      *routesPart
-	upkeep      *upkeepPart
-	node        *nodePart
-	gatewayRows *gatewayRowsPart
+	cfg            Config
+	log            *slog.Logger
+	tables         *table.Tables
+	refusals       *table.Refusals
+	cilium         ciliumSetup
+	store          kvstore.Store
+	channels       *peers.Channels
+	localAddresses *host.LocalAddresses
+	upkeep         *upkeep.Upkeep
+	node           identity.Node
+	claims         *clustermesh.Claims
+	own            *clustermesh.Own
+	gatewayRows    *gatewayrows.Rows
 
 	balancer *services.Deriver
 	declarer *services.Declarer
@@ -39,23 +49,23 @@ func (p *servicesPart) Start(ctx context.Context, r *runner) error {
 		return err
 	}
 	p.protectL7()
-	p.upkeep.checks.Add(p.watch)
-	if p.cilium.sharesPorts() {
+	p.upkeep.Add(p.watch)
+	if p.cilium.sharesPorts {
 		p.balancer.ServePeerPorts()
 	}
 	return nil
 }
 
 func (p *servicesPart) derive(_ context.Context, r *runner) error {
-	guard := services.Guard(p.cfg.Cluster.Name, p.tables, p.node.claims, p.store.channels.StoreAt)
-	p.balancer = services.New(p.tables, p.node.info, guard, p.refusals)
+	guard := services.Guard(p.cfg.Cluster.Name, p.tables, p.claims, p.channels.StoreAt)
+	p.balancer = services.New(p.tables, p.node, guard, p.refusals)
 	if p.cfg.LoadBalancer.Algorithm == lb.AlgorithmMaglev {
 		p.balancer.DefaultToMaglev()
 	}
 
 	p.declarer = &services.Declarer{
-		Tables: p.tables, Store: p.store.client, Cluster: p.cfg.info(p.node.info.ClusterID), Node: p.cfg.Node.Name, Refusals: p.refusals,
-		Guard:      services.Guard(p.cfg.Cluster.Name, p.tables, p.node.claims, p.store.channels.StoreAt),
+		Tables: p.tables, Store: p.store, Cluster: p.cfg.info(p.node.ClusterID), Node: p.cfg.Node.Name, Refusals: p.refusals,
+		Guard:      services.Guard(p.cfg.Cluster.Name, p.tables, p.claims, p.channels.StoreAt),
 		Kubernetes: p.cfg.Kubernetes.Enabled(),
 	}
 
@@ -73,9 +83,9 @@ func (p *servicesPart) derive(_ context.Context, r *runner) error {
 // served meanwhile: etcd's storage driver may need it, and it has no plain HTTP to check.
 func (p *servicesPart) awaitSources(ctx context.Context) error {
 	await := func(ctx context.Context) {
-		p.gatewayRows.rows.Await(ctx)
+		p.gatewayRows.Await(ctx)
 		if p.cfg.Kubernetes.Enabled() {
-			awaitAddresses(ctx, p.store.channels, p.node.own)
+			awaitAddresses(ctx, p.channels, p.own)
 		}
 	}
 	if !p.cfg.Kubernetes.Enabled() || p.cfg.Cluster.Chained {
@@ -103,14 +113,14 @@ func awaitAddresses(ctx context.Context, channels *peers.Channels, own *clusterm
 // kube-proxy's netfilter modes, numbered nodes and those in cni mode serve them at the
 // cluster IP. A change to shadow addresses would cut open connections.
 func (p *servicesPart) protectL7() {
-	switch node := p.node.info; {
+	switch node := p.node; {
 	case node.Chained && p.cilium.primary:
 		p.balancer.LeaveLocalL7()
 		p.balancer.EnableShadowL7()
 	case (node.Chained && !node.Numbered()) || p.takesClusterIPs():
 		p.balancer.EnableShadowL7()
 	case node.Chained || p.cfg.Kubernetes.Enabled():
-		if err := p.routes.locals.Untrack(); err != nil {
+		if err := p.localAddresses.Untrack(); err != nil {
 			p.log.Error("failed to update the firewall; kube-proxy may take connections to L7 Services", "error", err)
 		}
 	}
@@ -141,23 +151,24 @@ func (p *servicesPart) takesClusterIPs() bool {
 // serviceAPIPart serves the Services, with what the other features know about them.
 type serviceAPIPart struct {
 	noClose
-	tables   *table.Tables
-	datapath *datapathPart
-	node     *nodePart
-	services *servicesPart
-	export   *exportPart
-	outages  *outagesPart
-	l7Proxy  *l7ProxyPart
-	peers    *peersPart
+	tables    *table.Tables
+	bpf       *datapath.Datapath
+	node      identity.Node
+	external  *external.Directory
+	declarer  *services.Declarer
+	exporter  *clustermesh.Exporter
+	paths     serviceapi.Paths
+	proxyView *proxy.View
+	peers     *peers.Peers
 }
 
 func (p *serviceAPIPart) Start(_ context.Context, r *runner) error {
 	serviceAPI := &serviceapi.API{
-		Tables: p.tables, Node: p.node.info, Declarer: p.services.declarer, L7: p.l7Proxy.view, Paths: p.outages,
-		Peers: p.peers.watches.List, LacksMaglev: p.datapath.bpf.Frontends().LacksMaglev,
-		Unexportable: p.node.external.Explain,
+		Tables: p.tables, Node: p.node, Declarer: p.declarer, L7: p.proxyView, Paths: p.paths,
+		Peers: p.peers.List, LacksMaglev: p.bpf.Frontends().LacksMaglev,
+		Unexportable: p.external.Explain,
 	}
-	if exporter := p.export.exporter; exporter != nil {
+	if exporter := p.exporter; exporter != nil {
 		serviceAPI.Unexportable = exporter.Unexportable
 		serviceAPI.ImportProblems = exporter.LeaderProblems
 	}

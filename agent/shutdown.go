@@ -6,6 +6,8 @@ import (
 	"net/http"
 	"time"
 
+	"causeway/agent/internal/pods"
+	"causeway/clustermesh/gossip"
 	"causeway/internal/wait"
 	"causeway/observe/api"
 	"causeway/tunnel/host"
@@ -20,8 +22,8 @@ const minShutdownWait, maxShutdownWait = 2 * time.Second, 10 * time.Second
 type shutdownPart struct {
 	noClose
 	log    *slog.Logger
-	pods   *podsPart
-	gossip *gossipPart
+	pods   *pods.Pods
+	gossip *gossip.Gossip
 }
 
 func (p *shutdownPart) Start(_ context.Context, r *runner) error {
@@ -31,7 +33,7 @@ func (p *shutdownPart) Start(_ context.Context, r *runner) error {
 
 func (p *shutdownPart) serveShutdown(w http.ResponseWriter, r *http.Request) {
 	p.log.Info("draining this node for a shutdown")
-	p.gossip.member.Drain(true)
+	p.gossip.Drain(true)
 
 	ctx, cancel := context.WithTimeout(r.Context(), maxShutdownWait)
 	defer cancel()
@@ -44,7 +46,7 @@ func (p *shutdownPart) serveShutdown(w http.ResponseWriter, r *http.Request) {
 }
 
 func (p *shutdownPart) openConnections() (open int) {
-	for _, ep := range p.pods.manager.Forwarders() {
+	for _, ep := range p.pods.Forwarders() {
 		n, _ := host.ForwardedConnections(ep) // A broken forwarder has nothing to wait for.
 		open += n
 	}

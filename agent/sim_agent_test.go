@@ -57,18 +57,16 @@ type simAgent struct {
 	// listed has the backends that were last copied from the API server.
 	listed map[string]lb.Backend
 
-	refusals    *table.Refusals
-	store       storePart
-	datapath    datapathPart
-	encryption  encryptionPart
-	node        nodePart
-	identities  identitiesPart
-	gatewayRows gatewayRowsPart
-	policies    policiesPart
-	export      exportPart
-	peering     peeringPart
-	peers       peersPart
-	vacate      vacatePart
+	channels    *peers.Channels
+	node        *nodePart
+	encryption  *tunnels.Encryption
+	identities  *identitiesPart
+	gatewayRows *gatewayRowsPart
+	policies    *policiesPart
+	exporter    *clustermesh.Exporter
+	peering     *peeringPart
+	peers       *peersPart
+	vacate      *vacatePart
 }
 
 // simPart is a part that only has a Start.
@@ -78,103 +76,102 @@ func (p simPart) Start(ctx context.Context, r *runner) error { return p(ctx, r) 
 func (simPart) Close() error                                 { return nil }
 
 // wire is the agent's wire, in the same order.
-func (a *simAgent) wire() []part {
+func (a *simAgent) wire(r *runner) {
+	m := a.machine
 	cfg := a.cfg
 	log := a.log
 	clock := a.clock
 	tables := a.tables
-	a.refusals = table.NewRefusals()
 	a.podsChanged = make(chan struct{}, 1)
-	refusals := a.refusals
-	store := &a.store
-	node := &a.node
+	refusals := table.NewRefusals()
 	roster := clustermesh.NewRoster(tables, identity.NodeName{Cluster: cfg.Cluster.Name, Node: cfg.Node.Name})
+	origin := m.kernel.origin(time.Duration(m.boots).String())
+	transit := new(transit.Client)
 
-	// These are never started.
-	var (
-		transit     = &transitPart{client: new(transit.Client)}
-		gatewayPath = &gatewayPathPart{again: func() {}}
-		kubernetes  = new(kubernetesPart)
-		gossip      = new(gossipPart)
-		cilium      = &ciliumPart{wireGuardPorts: cfg.Encryption.Ports}
-	)
+	start(r, &tablesPart{tables: tables, refusals: refusals})
+	start(r, simStateDirPart{&stateDirPart{cfg: cfg, log: log}})
+	start(r, simEtcdPart{a})
+	store := a.etcd
+	channels := start(r, &storesPart{cfg: cfg, store: store, clusterID: m.id}).channels
+	a.channels = channels
 
-	renumberer := &podsPart{manager: pods.New(pods.Config{
-		Tables: tables, Log: log, File: filepath.Join(cfg.StateDir, "endpoints.json"),
-	})}
+	node := &nodePart{cfg: cfg, log: log, tables: tables, channels: channels}
+	a.node = node
+	start(r, simPart(a.startNode))
+	if r.err != nil {
+		return
+	}
+	a.encryption = tunnels.NewEncryption(tunnels.Config{Tables: tables, Node: node.info, Mode: identity.EncryptOff, Log: log})
+	tunnelDeriver := tunnels.New(tables, a.encryption)
+	r.Go(tunnelDeriver.Run)
+
+	lastKnown := start(r, &lastKnownPart{
+		cfg: cfg, log: log, channels: channels, origin: origin, node: node.info,
+		previousIncarnation: node.previousIncarnation,
+	})
+	gatewayObjects := start(r, &gatewayObjectsPart{
+		cfg: cfg, log: log, clock: clock, tables: tables, store: store, channels: channels,
+	})
+	a.gatewayRows = start(r, &gatewayRowsPart{
+		cfg: cfg, log: log, tables: tables, store: store, lastKnown: lastKnown, gatewayObjects: gatewayObjects.objects,
+	})
+	rows := a.gatewayRows.rows
 	services := &servicesPart{
-		cfg: cfg, log: log, tables: tables, refusals: refusals, cilium: cilium, store: store, node: node,
-		gatewayRows: &a.gatewayRows,
+		cfg: cfg, log: log, tables: tables, refusals: refusals, store: store, channels: channels, node: node.info,
+		claims: node.claims, own: node.own, gatewayRows: rows,
 	}
-	clusterDrain := &clusterDrainPart{cfg: cfg, log: log, clock: clock, tables: tables, store: store, services: services}
-	gatewayObjects := new(gatewayObjectsPart)
-	lastKnown := &lastKnownPart{cfg: cfg, log: log, store: store, datapath: &a.datapath, node: node}
-	prune := &prunePart{
-		store: store, transit: transit, encryption: &a.encryption, node: node, services: services,
-		kubernetes: kubernetes, gossip: gossip, gatewayPath: gatewayPath,
+	start(r, simPart(services.derive))
+	balancer := services.balancer
+	a.identities = start(r, &identitiesPart{cfg: cfg, log: log, tables: tables, store: store, clusterID: m.id})
+	start(r, &boundariesPart{cfg: cfg, tables: tables, channels: channels, node: node.info, balancer: balancer})
+	clusterDrain := start(r, &clusterDrainPart{
+		cfg: cfg, log: log, clock: clock, tables: tables, store: store, channels: channels, balancer: balancer,
+	})
+	r.problems.Register(a.gatewayRows.problems, gatewayObjects.problems)
+
+	a.policies = &policiesPart{
+		cfg: cfg, log: log, clock: clock, tables: tables, cilium: ciliumSetup{wireGuardPorts: cfg.Encryption.Ports},
+		store: store, channels: channels, node: node.info, own: node.own, encryptInCluster: node.encryptInCluster,
+		balancer: balancer,
 	}
-	followers := &followersPart{
-		cfg: cfg, log: log, clock: clock, tables: tables, refusals: refusals, roster: roster, store: store,
-		transit: transit, datapath: &a.datapath, node: node, services: services, identities: &a.identities,
-		export: &a.export, prune: prune, lastKnown: lastKnown, gatewayRows: &a.gatewayRows,
+	start(r, simPart(a.startPolicies))
+	start(r, simPart(a.startPods))
+	renumberer := pods.New(pods.Config{Tables: tables, Log: log, File: filepath.Join(cfg.StateDir, "endpoints.json")})
+	start(r, &identityRenewalPart{log: log, roster: roster, allocator: a.identities.allocator, pods: renumberer})
+	start(r, simPart(a.reportWithheld))
+	start(r, simGatewayAPIPart{&gatewayAPIPart{
+		cfg: cfg, tables: tables, gatewayObjects: gatewayObjects.objects, gatewayRows: rows, policies: a.policies.enforcer,
+	}})
+	start(r, simPart(a.startKubernetes))
+
+	a.peering = &peeringPart{
+		cfg: cfg, log: log, clock: clock, tables: tables, refusals: refusals, store: store, etcd: new(etcdPart),
+		channels: channels, transit: transit, node: node.info, signingKey: node.signingKey, claims: node.claims,
+		policies: a.policies.enforcer,
 	}
-	a.policies = policiesPart{
-		cfg: cfg, log: log, clock: clock, tables: tables, cilium: cilium, store: store, datapath: &a.datapath, node: node,
-		services: services, gatewayPath: gatewayPath, kubernetes: kubernetes, inspection: new(inspectionPart),
-	}
-	a.peering = peeringPart{
-		cfg: cfg, log: log, clock: clock, tables: tables, refusals: refusals, store: store, clusterID: new(clusterIDPart),
-		transit: transit, datapath: &a.datapath, node: node, flows: new(flowsPart), policies: &a.policies,
-		gossip: gossip, keyring: new(keyringPart), etcd: new(etcdPart),
-	}
-	a.peers = peersPart{
+	start(r, simPart(a.startPeering))
+	prune := start(r, &prunePart{
+		channels: channels, transit: transit, tunnels: tunnelDeriver, own: node.own, balancer: balancer,
+		wakeGatewayPath: func() {},
+	})
+	followers := start(r, &followersPart{
+		cfg: cfg, log: log, clock: clock, tables: tables, refusals: refusals, roster: roster, channels: channels,
+		transit: transit, origin: origin, blackholes: m.kernel, claims: node.claims, own: node.own, lastKnown: lastKnown,
+		gatewayRows: rows, balancer: balancer, allocator: a.identities.allocator, exporter: a.exporter, prune: prune,
+	})
+	a.peers = &peersPart{
 		cfg: cfg, log: log, clock: clock, tables: tables, refusals: refusals, credentials: &credentialsPart{cfg: cfg},
-		store: store, transit: transit, encryption: &a.encryption, node: node, probes: new(probesPart), gossip: gossip,
-		outages: new(outagesPart), peering: &a.peering, prune: prune, followers: followers, lastKnown: lastKnown,
-		scopes: new(scopesPart),
+		channels: channels, transit: transit, node: node.info, claims: node.claims, own: node.own, lastKnown: lastKnown,
+		peering: a.peering.service, peerWatches: &a.peering.watches, peerApplied: &a.peering.applied,
+		prune: prune, followers: followers,
+		tunnelPorts: &tunnels.Ports{Tables: tables, Cluster: m.Cluster, Mode: identity.EncryptOff},
 	}
-	a.vacate = vacatePart{log: log, tables: tables, store: store, node: node, services: services}
+	start(r, simPart(a.startPeers))
+	start(r, &clusterDrainAPIPart{drainer: clusterDrain.drainer, peers: a.peers.watches})
 
-	return []part{
-		&tablesPart{tables: tables, refusals: refusals},
-		simStateDirPart{&stateDirPart{cfg: cfg, log: log}},
-		simStorePart{a},
-		simPart(a.startNode),
-		lastKnown,
-		set(gatewayObjects, gatewayObjectsPart{cfg: cfg, log: log, clock: clock, tables: tables, store: store}),
-		set(&a.gatewayRows, gatewayRowsPart{
-			cfg: cfg, log: log, tables: tables, store: store, lastKnown: lastKnown, gatewayObjects: gatewayObjects,
-		}),
-		simPart(services.derive),
-		set(&a.identities, identitiesPart{
-			cfg: cfg, log: log, tables: tables, store: store, clusterID: &clusterIDPart{id: a.machine.id},
-		}),
-		&boundariesPart{cfg: cfg, tables: tables, store: store, node: node, services: services},
-		clusterDrain,
-		&reportPart{checks: []problems.Check{a.gatewayRows.problems, gatewayObjects.problems}},
-		simPart(a.startPolicies),
-		simPart(a.startPods),
-		&identityRenewalPart{log: log, roster: roster, identities: &a.identities, pods: renumberer},
-		simPart(a.reportWithheld),
-		simGatewayAPIPart{&gatewayAPIPart{
-			cfg: cfg, tables: tables, gatewayObjects: gatewayObjects, gatewayRows: &a.gatewayRows,
-			gatewayPath: gatewayPath, policies: &a.policies,
-		}},
-		simPart(a.startKubernetes),
-		simPart(a.startPeering),
-		prune,
-		followers,
-		simPart(a.startPeers),
-		&clusterDrainAPIPart{clusterDrain: clusterDrain, peers: &a.peers},
-		simPart(a.startReconcilers),
-		simPart(func(_ context.Context, r *runner) error { return a.startAPI(r, services.declarer) }),
-	}
-}
-
-// set initializes a part in place, so that others can refer to it.
-func set[P any](p *P, value P) *P {
-	*p = value
-	return p
+	a.vacate = &vacatePart{log: log, tables: tables, channels: channels, own: node.own, balancer: balancer}
+	start(r, simPart(a.startReconcilers))
+	start(r, simPart(func(_ context.Context, r *runner) error { return a.startAPI(r, services.declarer) }))
 }
 
 // simGatewayAPIPart leaves its routes to the API server, if there is one.
@@ -195,24 +192,18 @@ func (p simStateDirPart) Start(_ context.Context, r *runner) error {
 	return nil
 }
 
-type simStorePart struct{ *simAgent }
+type simEtcdPart struct{ *simAgent }
 
-func (a simStorePart) Close() error { return a.etcd.Close() }
+func (a simEtcdPart) Close() error { return a.etcd.Close() }
 
-func (a simStorePart) Start(context.Context, *runner) error {
+func (a simEtcdPart) Start(context.Context, *runner) error {
 	a.etcd = a.machine.world.etcds[a.cfg.Cluster.Name].client(a.machine)
-	a.store.cfg = a.cfg
-	a.store.watch(a.etcd, a.machine.id)
 	return nil
 }
 
 func (a *simAgent) startNode(_ context.Context, r *runner) error {
 	m := a.machine
-	a.datapath.origin = m.kernel.origin(time.Duration(m.boots).String())
-	a.datapath.blackholes = m.kernel
-
-	a.node = nodePart{cfg: a.cfg, log: a.log, tables: a.tables, store: &a.store}
-	err := a.node.register(r, func(instance string, incarnation uint64) identity.Node {
+	return a.node.register(r, func(instance string, incarnation uint64) identity.Node {
 		return withFlagsFor06(identity.Node{
 			Cluster: m.Cluster, ClusterID: m.id, Name: m.Name, Instance: instance, Address: m.address,
 			PodCIDRs: a.cfg.Node.PodCIDRs, MTU: 1450, GossipKey: publicKey(a.node.signingKey), Encryption: identity.EncryptOff,
@@ -220,17 +211,6 @@ func (a *simAgent) startNode(_ context.Context, r *runner) error {
 			Incarnation: incarnation, Sequence: 1,
 		})
 	})
-	if err != nil {
-		return err
-	}
-
-	a.encryption.enc = tunnels.NewEncryption(tunnels.Config{
-		Tables: a.tables, Node: a.node.info, Mode: identity.EncryptOff, Log: a.log,
-	})
-	a.encryption.tunnels = tunnels.New(a.tables, a.encryption.enc)
-	a.encryption.ports = &tunnels.Ports{Tables: a.tables, Cluster: m.Cluster, Mode: identity.EncryptOff}
-	r.Go(a.encryption.tunnels.Run)
-	return nil
 }
 
 func (a *simAgent) startPolicies(ctx context.Context, r *runner) error {
@@ -270,7 +250,7 @@ func (a *simAgent) dial(ctx context.Context, address string) (net.Conn, error) {
 }
 
 func (a *simAgent) startPeering(_ context.Context, r *runner) error {
-	p := &a.peering
+	p := a.peering
 	etcd := a.machine.world.etcds[a.cfg.Cluster.Name]
 	node, err := p.nodeConfig()
 	if err != nil {
@@ -322,7 +302,7 @@ func (a *simAgent) members() (m peering.Members) {
 // verify passes once the peer's etcd has been read, since there are no packets to send.
 func (a *simAgent) verify(ctx context.Context, peer records.Peer, _ bool, _ func(peercheck.Check)) error {
 	for {
-		c := a.store.channels.Get(peer.Name())
+		c := a.channels.Get(peer.Name())
 		if c != nil && c.Peer().User == peer.User && c.Follower.State().Synced {
 			return nil
 		}
@@ -356,7 +336,10 @@ func (a *simAgent) startReconcilers(ctx context.Context, r *runner) error {
 	targets := k.targetMap()
 	a.vacate.protect(r, addresses, targets)
 
-	p := &reconcilersPart{log: a.log, tables: t, store: &a.store, node: &a.node, vacate: &a.vacate}
+	p := &reconcilersPart{
+		log: a.log, tables: t, channels: a.channels, node: a.node.info, vacate: a.vacate.guard,
+		vacateTargets: &a.vacate.targets,
+	}
 	addReconciler(p, r, "tunnels", t.Tunnels, k.tunnelMap(), nil)
 
 	// The delay is outside the guard, because fake time stands still while a mutex is awaited.
@@ -385,14 +368,14 @@ func (a *simAgent) startAPI(r *runner, declarer serviceapi.Declarer) error {
 		LacksMaglev: func(lb.PortKey) bool { return false },
 	}
 	peerAPI := &peerapi.API{
-		Tables: a.tables, Self: self.NodeName(), Channels: a.store.channels, Peers: watches, Certs: watches.Certs,
+		Tables: a.tables, Self: self.NodeName(), Channels: a.channels, Peers: watches, Certs: watches.Certs,
 		StatesSeen: r.problems.PeerStatesSeen, Now: a.clock.Now,
 		Transit:  func() transit.Status { return transit.Status{} },
 		Returned: func(string) time.Time { return time.Time{} },
 	}
 	serviceAPI.Register(&r.api)
 	peerAPI.Register(&r.api)
-	r.problems.RegisterSection(problems.Encryption, a.encryption.enc.Section)
+	r.problems.RegisterSection(problems.Encryption, a.encryption.Section)
 
 	socket := netip.AddrPortFrom(a.machine.address, 1)
 	listener := a.machine.world.network.listen(socket)

@@ -223,13 +223,12 @@ func (a *simAgent) startKubernetes(_ context.Context, r *runner) error {
 	r.Go(func(ctx context.Context) error { return s.follow(ctx, func() { a.copyServices(s) }) })
 
 	synced := make(chan struct{})
-	a.export = exportPart{cfg: a.cfg, store: &a.store}
-	a.export.exporter = clustermesh.NewExporter(clustermesh.ExporterConfig{
+	a.exporter = clustermesh.NewExporter(clustermesh.ExporterConfig{
 		Cluster: a.cfg.info(a.machine.id), Node: a.cfg.Node.Name, Store: a.etcd, Tables: a.tables, Synced: synced, Log: a.log,
 		Tell: func(clustermesh.News) {},
 	})
-	r.problems.Register(a.export.exporter.Problems)
-	r.Go(a.export.exporter.Run, infallible(func(ctx context.Context) {
+	r.problems.Register(a.exporter.Problems)
+	r.Go(a.exporter.Run, infallible(func(ctx context.Context) {
 		if awaitClosed(ctx, a.gatewayRows.rows.FirstListing()) {
 			close(synced)
 		}

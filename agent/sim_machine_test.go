@@ -73,7 +73,7 @@ func (m *simMachine) start(skew time.Duration) error {
 
 	ctx, cancel := context.WithCancel(m.world.ctx)
 	a.cancel = cancel
-	go func() { a.ended <- runParts(ctx, a.wire()) }()
+	go func() { a.ended <- runParts(ctx, a.wire) }()
 	select {
 	case <-a.started:
 		m.agent = a

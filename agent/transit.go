@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"net"
 	"os"
 	"path/filepath"
 	"slices"
@@ -20,10 +19,10 @@ import (
 // peers, and keeps the transit process running while there is a configuration.
 type transitPart struct {
 	noClose
-	cfg        Config
-	log        *slog.Logger
-	cilium     *ciliumPart
-	companions *companionsPart
+	cfg          Config
+	log          *slog.Logger
+	cilium       ciliumSetup
+	transitGroup *companion.Group
 
 	client *transit.Client
 	// configured must be signaled after the client has been configured.
@@ -62,7 +61,7 @@ func (p *transitPart) supervise(r *runner) error {
 		return err
 	}
 	s := companion.Supervisor{
-		Name: "the transit process", Group: p.companions.transit, MaxBackoff: 5 * time.Second,
+		Name: "the transit process", Group: p.transitGroup, MaxBackoff: 5 * time.Second,
 		Log: companion.Log{Path: filepath.Join(dir, "transit.log"), Largest: 1 << 20},
 	}
 	server := companion.Server{
@@ -118,10 +117,6 @@ func (p *transitPart) entry() identity.NodeTransit {
 		}
 	}
 	return entry
-}
-
-func (p *transitPart) dial(ctx context.Context, cluster, service, address string) (net.Conn, error) {
-	return p.client.Dial(ctx, transit.Target{Cluster: cluster, Service: transit.Service(service), Address: address})
 }
 
 func (c *Config) transitDir() string { return filepath.Join(c.StateDir, "transit") }

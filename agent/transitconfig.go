@@ -8,9 +8,13 @@ import (
 	"strings"
 	"time"
 
+	"causeway/agent/internal/peers"
+	"causeway/clustermesh"
+	"causeway/clustermesh/peering"
 	"causeway/clustermesh/table"
 	"causeway/identity"
 	"causeway/internal/wait"
+	"causeway/k8s/watch"
 	"causeway/tunnel/transit"
 )
 
@@ -29,15 +33,17 @@ const (
 // the cluster's nodes.
 type transitConfigPart struct {
 	noClose
-	cfg        Config
-	log        *slog.Logger
-	tables     *table.Tables
-	etcd       *etcdPart
-	store      *storePart
-	transit    *transitPart
-	node       *nodePart
-	kubernetes *kubernetesPart
-	peering    *peeringPart
+	cfg               Config
+	log               *slog.Logger
+	tables            *table.Tables
+	etcd              *etcdPart
+	channels          *peers.Channels
+	transit           *transit.Client
+	transitConfigured chan struct{}
+	node              identity.Node
+	own               *clustermesh.Own
+	kubernetes        *watch.Source
+	peering           *peering.Service
 
 	// restored is true if the agent started with the transit nodes of its last run.
 	restored bool
@@ -54,8 +60,8 @@ func (p *transitConfigPart) Start(_ context.Context, r *runner) error {
 }
 
 func (p *transitConfigPart) run(ctx context.Context) error {
-	p.role = p.node.info.Transit
-	if before := p.transit.client.Config(); before != nil {
+	p.role = p.node.Transit
+	if before := p.transit.Config(); before != nil {
 		p.etcdAddresses = before.Services[transit.Store]
 		p.restored = len(before.Relays) > 0
 	}
@@ -72,21 +78,21 @@ func (p *transitConfigPart) run(ctx context.Context) error {
 			_, livenessChanged = t.Liveness.PrefixWatch(txn, t.Liveness.ByKey(own))
 			cfg = p.derive(ctx, peers)
 		}
-		p.transit.client.Release(func(n transit.Node) bool {
+		p.transit.Release(func(n transit.Node) bool {
 			_, _, known := t.Nodes.Get(txn, t.Nodes.ByKey(identity.NodeName(n).String()))
-			return !known && p.store.channels.Settled(n.Cluster)
+			return !known && p.channels.Settled(n.Cluster)
 		})
 		refresh := transitRefresh
-		if err := p.transit.client.Configure(cfg); err != nil {
+		if err := p.transit.Configure(cfg); err != nil {
 			p.log.Error("failed to configure transit; will retry", "error", err)
 			refresh = time.Second
 		}
-		wakeUp(p.transit.configured)
+		wakeUp(p.transitConfigured)
 		// In a large cluster that keeps changing, this takes a tenth of a CPU at
 		// most.
 		pause := time.After(min(max(transitMinInterval, 10*time.Since(start)), 500*time.Millisecond))
 		select {
-		case <-p.transit.client.Kicked():
+		case <-p.transit.Kicked():
 		case <-nodesChanged:
 		case <-livenessChanged:
 		case <-time.After(refresh):
@@ -99,13 +105,13 @@ func (p *transitConfigPart) run(ctx context.Context) error {
 
 // followLabels publishes the Node's labels, unless the configuration decides.
 func (p *transitConfigPart) followLabels(ctx context.Context) {
-	if p.kubernetes.source == nil || p.cfg.Transit.Node != nil {
+	if p.kubernetes == nil || p.cfg.Transit.Node != nil {
 		return
 	}
-	node, known := p.kubernetes.source.OwnNode()
+	node, known := p.kubernetes.OwnNode()
 	if known && node.Transit != p.role.Preferred {
 		p.role.Preferred = node.Transit
-		p.node.own.SetTransitPreferred(ctx, node.Transit)
+		p.own.SetTransitPreferred(ctx, node.Transit)
 	}
 	// A cluster that only dials out has no load balancer.
 	excluded := p.role.Excluded
@@ -124,7 +130,7 @@ func (p *transitConfigPart) followLabels(ctx context.Context) {
 	if excluded != p.role.Excluded || port != p.role.Port {
 		p.role.Excluded = excluded
 		p.role.Port = port
-		p.node.own.SetTransitExcluded(ctx, excluded, port)
+		p.own.SetTransitExcluded(ctx, excluded, port)
 	}
 }
 
@@ -151,7 +157,7 @@ func canRelay(state identity.LivenessState) bool {
 }
 
 func (p *transitConfigPart) peersByTransit() (peers []transit.Peer) {
-	for _, channel := range p.store.channels.OfPeers() {
+	for _, channel := range p.channels.OfPeers() {
 		record := channel.Peer()
 		link := record.Link(time.Now())
 		if link == nil {
@@ -178,7 +184,7 @@ func (p *transitConfigPart) peersByTransit() (peers []transit.Peer) {
 // empty counts as synced only after a grace period, which matters only if there
 // is an earlier configuration to protect.
 func (p *transitConfigPart) knowsNodes() bool {
-	return wait.IsClosed(p.store.channels.OwnUsable()) || (!p.restored && p.store.channels.Own().Follower.State().Synced)
+	return wait.IsClosed(p.channels.OwnUsable()) || (!p.restored && p.channels.Own().Follower.State().Synced)
 }
 
 // derive returns the configuration, or nil if this node needs no process.
@@ -186,7 +192,7 @@ func (p *transitConfigPart) derive(ctx context.Context, peers []transit.Peer) *t
 	cfg := &transit.Config{Peers: peers}
 	if p.knowsNodes() {
 		p.addCluster(ctx, cfg)
-	} else if before := p.transit.client.Config(); before != nil {
+	} else if before := p.transit.Config(); before != nil {
 		// The tables are incomplete, perhaps for as long as etcd is down.
 		cfg.Relays = before.Relays
 		cfg.Nodes = before.Nodes
@@ -248,7 +254,7 @@ func (p *transitConfigPart) addCluster(ctx context.Context, cfg *transit.Config)
 	}
 	cfg.Nodes = members
 	cfg.Services = map[transit.Service][]string{transit.Store: p.storeAddresses(ctx), transit.PeeringAPI: apis}
-	for _, guest := range p.peering.service.TransitGuests() {
+	for _, guest := range p.peering.TransitGuests() {
 		cfg.Guests = append(cfg.Guests, transit.Guest{Key: guest.Key, Expires: guest.Expires, Hub: guest.Hub})
 	}
 }

@@ -4,6 +4,8 @@ import (
 	"context"
 	"log/slog"
 
+	"causeway/agent/internal/tunnels"
+	"causeway/clustermesh/gossip"
 	"causeway/tunnel/transit"
 )
 
@@ -12,9 +14,9 @@ import (
 type transitLinksPart struct {
 	noClose
 	log        *slog.Logger
-	transit    *transitPart
-	encryption *encryptionPart
-	gossip     *gossipPart
+	transit    *transit.Client
+	encryption *tunnels.Encryption
+	gossip     *gossip.Gossip
 }
 
 func (p *transitLinksPart) Start(_ context.Context, r *runner) error {
@@ -25,13 +27,13 @@ func (p *transitLinksPart) Start(_ context.Context, r *runner) error {
 func (p *transitLinksPart) run(ctx context.Context) error {
 	var before transit.Status
 	for {
-		changed := p.transit.client.Changed()
-		p.gossip.member.LinksChanged()
-		status := p.transit.client.Status()
+		changed := p.transit.Changed()
+		p.gossip.LinksChanged()
+		status := p.transit.Status()
 		for _, peer := range status.Peers {
 			if peer.Up && !before.Peer(peer.Cluster).Up {
 				p.log.Debug("the transit link is up", "peer", peer.Cluster)
-				p.encryption.enc.Retry(peer.Cluster)
+				p.encryption.Retry(peer.Cluster)
 			}
 		}
 		before = status

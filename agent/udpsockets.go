@@ -28,9 +28,9 @@ const (
 // removed.
 type udpSocketsPart struct {
 	noClose
-	log      *slog.Logger
-	tables   *table.Tables
-	datapath *datapathPart
+	log    *slog.Logger
+	tables *table.Tables
+	bpf    *datapath.Datapath
 }
 
 func (p *udpSocketsPart) Start(_ context.Context, r *runner) error {
@@ -42,7 +42,7 @@ func (p *udpSocketsPart) Start(_ context.Context, r *runner) error {
 // running are handled by the first scan, and by those triggered when the tables
 // are written to the kernel.
 func (p *udpSocketsPart) run(ctx context.Context) error {
-	sockets := p.datapath.bpf.UDPSockets()
+	sockets := p.bpf.UDPSockets()
 	for {
 		lost, err := sockets.Lost()
 		if err != nil {

@@ -8,6 +8,7 @@ import (
 	"net/netip"
 
 	"causeway/agent/internal/listener"
+	"causeway/agent/internal/server"
 	"causeway/agent/internal/wallclock"
 	"causeway/clustermesh/peering"
 	"causeway/identity/pki"
@@ -20,10 +21,11 @@ const maxUIConnections = 512
 // uiPart serves the read-only routes of the local API to the shared UI, over mTLS.
 type uiPart struct {
 	noClose
-	cfg      Config
-	clock    wallclock.Clock
-	localAPI *localAPIPart
-	peering  *peeringPart
+	cfg          Config
+	clock        wallclock.Clock
+	server       *server.Server
+	peering      *peering.Service
+	serverSigner pki.Signer
 }
 
 func (p *uiPart) Start(_ context.Context, r *runner) error {
@@ -31,7 +33,7 @@ func (p *uiPart) Start(_ context.Context, r *runner) error {
 		return nil
 	}
 	mtls := &pki.ServerTLS{
-		Authority: p.peering.service.Authority, Sign: p.peering.serverSigner(), User: "ui-server",
+		Authority: p.peering.Authority, Sign: p.serverSigner, User: "ui-server",
 		Clients: []string{pki.UserUI}, Now: p.clock.Now, Hosts: []string{peering.HubbleServerName},
 	}
 	config := &tls.Config{
@@ -42,7 +44,7 @@ func (p *uiPart) Start(_ context.Context, r *runner) error {
 		Setting: "ui.listen", Address: p.cfg.UI.Listen,
 		Listen: func(address string) (net.Listener, error) { return net.Listen("tcp", address) },
 		Serve: func(ctx context.Context, l net.Listener) error {
-			return p.localAPI.server.ServeUI(ctx, tls.NewListener(connlimit.Listener(l, maxUIConnections), config))
+			return p.server.ServeUI(ctx, tls.NewListener(connlimit.Listener(l, maxUIConnections), config))
 		},
 	}
 	r.problems.Register(l.Problems)

@@ -11,6 +11,7 @@ import (
 
 	"causeway/agent/internal/tunnels"
 	"causeway/datapath"
+	"causeway/identity"
 	"causeway/tunnel/host"
 	"causeway/tunnel/transit"
 	"causeway/tunnel/underlay"
@@ -19,10 +20,15 @@ import (
 // underlayPart finds the interface between nodes, and derives the pod MTUs from it.
 type underlayPart struct {
 	noClose
-	cfg        Config
-	log        *slog.Logger
-	nodeNumber *nodeNumberPart
+	cfg  Config
+	log  *slog.Logger
+	self identity.Node
 
+	underlayLink
+}
+
+// underlayLink describes the interface between nodes.
+type underlayLink struct {
 	index int
 	// linkMTU is the interface's MTU, which may exceed mtu.Underlay.
 	linkMTU int
@@ -33,7 +39,6 @@ type underlayPart struct {
 
 func (p *underlayPart) Start(_ context.Context, r *runner) (err error) {
 	node := p.cfg.Node.Address
-	self := p.nodeNumber.self
 	if p.index, p.linkMTU, err = underlay.FindUnderlay(node); err != nil {
 		return cmp.Or(datapath.Check(host.ProbeNftables), err) // report an unsupported machine first
 	}
@@ -52,8 +57,8 @@ func (p *underlayPart) Start(_ context.Context, r *runner) (err error) {
 	// The setting overrides the uplinks, of which the narrowest may carry no traffic between nodes.
 	p.mtu.Underlay = min(p.linkMTU, cmp.Or(p.cfg.Node.MTU, wireMTU))
 	p.mtu.Plain = underlay.PodMTU(p.mtu.Underlay, node)
-	p.mtu.Encrypted = underlay.EncryptedPodMTU(p.mtu.Underlay, node, self.TunnelAddress(0))
-	p.mtu.Transit = underlay.EncryptedPodMTU(p.mtu.Underlay-transit.Overhead, node, self.TunnelAddress(0))
+	p.mtu.Encrypted = underlay.EncryptedPodMTU(p.mtu.Underlay, node, p.self.TunnelAddress(0))
+	p.mtu.Transit = underlay.EncryptedPodMTU(p.mtu.Underlay-transit.Overhead, node, p.self.TunnelAddress(0))
 	r.Go(p.watchCarrier)
 	return nil
 }

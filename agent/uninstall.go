@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"net/http"
 
+	"causeway/clustermesh"
 	"causeway/internal/wait"
 	"causeway/observe/api"
 )
@@ -14,8 +15,8 @@ import (
 // a new agent takes it back.
 type uninstallPart struct {
 	noClose
-	log  *slog.Logger
-	node *nodePart
+	log *slog.Logger
+	own *clustermesh.Own
 }
 
 func (p *uninstallPart) Start(_ context.Context, r *runner) error {
@@ -25,7 +26,7 @@ func (p *uninstallPart) Start(_ context.Context, r *runner) error {
 
 func (p *uninstallPart) serveUninstall(w http.ResponseWriter, r *http.Request) {
 	p.log.Info("telling the peers that this node is being uninstalled")
-	p.node.own.SetUninstalled(r.Context())
+	p.own.SetUninstalled(r.Context())
 
 	wait.Sleep(r.Context(), minShutdownWait)
 	api.Answer(w, struct{}{}, nil)

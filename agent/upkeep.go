@@ -5,7 +5,10 @@ import (
 	"errors"
 	"log/slog"
 
+	"causeway/agent/internal/pods"
 	"causeway/agent/internal/sections"
+	"causeway/datapath"
+	"causeway/identity"
 	"causeway/internal/wait"
 	"causeway/tunnel/host"
 	"causeway/tunnel/underlay"
@@ -16,16 +19,19 @@ import (
 // upkeepPart repairs the kernel state that other programs may remove. WireGuard
 // and its routes repair themselves. Later parts may add checks in their Start.
 type upkeepPart struct {
-	cfg        Config
-	log        *slog.Logger
-	cilium     *ciliumPart
-	vxlanPort  *vxlanPortPart
-	nodeNumber *nodeNumberPart
-	underlay   *underlayPart
-	hostGuard  *hostGuardPart
-	datapath   *datapathPart
-	routes     *routesPart
-	firewall   *firewallPart
+	cfg            Config
+	log            *slog.Logger
+	watchCilium    func(*upkeep.Repairs) error
+	watchVXLANPort func(*upkeep.Repairs) error
+	self           identity.Node
+	underlay       underlayLink
+	hostGuard      *hostGuardPart
+	bpf            *datapath.Datapath
+	vxlan          vxlan.Config
+	device         vxlan.Device
+	routes         *host.Routes
+	localAddresses *host.LocalAddresses
+	firewall       *host.Firewall
 
 	checks *upkeep.Upkeep
 }
@@ -38,27 +44,26 @@ func (p *upkeepPart) Start(_ context.Context, r *runner) (err error) {
 	}
 	p.checks.Add(underlay.KeepUnderlay(p.cfg.Node.Address, p.underlay.index, p.underlay.linkMTU))
 	if p.cfg.Cluster.Chained {
-		p.checks.Add(p.vxlanPort.watch)
-		p.checks.Add(p.cilium.watch)
+		p.checks.Add(p.watchVXLANPort)
+		p.checks.Add(p.watchCilium)
 	}
 	if guard := p.hostGuard.guard; guard != nil {
-		if err := p.hostGuard.enforceIn(p.datapath.bpf); err != nil {
+		if err := p.hostGuard.enforceIn(p.bpf); err != nil {
 			return errors.Join(err, p.Close())
 		}
 		p.checks.Add(guard.Keep)
 	}
-	device := p.datapath.device
-	p.checks.Add(vxlan.NewReconciler(p.datapath.vxlan, device, p.datapath.bpf.AttachTunnel).Keep)
-	if self := p.nodeNumber.self; self.Chained {
+	p.checks.Add(vxlan.NewReconciler(p.vxlan, p.device, p.bpf.AttachTunnel).Keep)
+	if p.self.Chained {
 		// Apply it now, or the first pass would count it as a repair.
-		if err := host.PrepareForProxies(device, self.HasIPv6()); err != nil {
+		if err := host.PrepareForProxies(p.device, p.self.HasIPv6()); err != nil {
 			return errors.Join(err, p.Close())
 		}
-		p.checks.Add(host.KeepForProxies(device, self.HasIPv6()))
+		p.checks.Add(host.KeepForProxies(p.device, p.self.HasIPv6()))
 	}
-	p.checks.Add(p.routes.kernel.Keep)
-	p.checks.Add(p.routes.locals.Keep)
-	p.checks.Add(p.firewall.rules.Keep)
+	p.checks.Add(p.routes.Keep)
+	p.checks.Add(p.localAddresses.Keep)
+	p.checks.Add(p.firewall.Keep)
 	r.api.AddReadings(func(readings *sections.Readings) error {
 		readings.Repairs = p.checks.Repairs()
 		return nil
@@ -89,12 +94,12 @@ func (p *upkeepPart) run(ctx context.Context) error {
 // podUpkeepPart repairs the pods' interfaces.
 type podUpkeepPart struct {
 	noClose
-	upkeep *upkeepPart
-	pods   *podsPart
+	upkeep *upkeep.Upkeep
+	pods   *pods.Pods
 }
 
 // Start puts the check first, because the routes to pods need their interfaces.
 func (p *podUpkeepPart) Start(context.Context, *runner) error {
-	p.upkeep.checks.AddFirst(func(repairs *upkeep.Repairs) error { return p.pods.manager.KeepLinks(repairs.Do) })
+	p.upkeep.AddFirst(func(repairs *upkeep.Repairs) error { return p.pods.KeepLinks(repairs.Do) })
 	return nil
 }

@@ -5,10 +5,14 @@ import (
 	"log/slog"
 	"slices"
 
+	"causeway/agent/internal/peers"
 	"causeway/agent/internal/proxy"
+	"causeway/agent/internal/services"
 	"causeway/agent/internal/vacate"
+	"causeway/clustermesh"
 	"causeway/clustermesh/reconcile"
 	"causeway/clustermesh/table"
+	"causeway/datapath"
 	"causeway/identity"
 	"causeway/lb"
 	"causeway/observe/api"
@@ -18,15 +22,15 @@ import (
 // connections to its former one.
 type vacatePart struct {
 	noClose
-	log          *slog.Logger
-	tables       *table.Tables
-	store        *storePart
-	datapath     *datapathPart
-	node         *nodePart
-	services     *servicesPart
-	pods         *podsPart
-	gatewayProxy *gatewayProxyPart
-	l7Proxy      *l7ProxyPart
+	log            *slog.Logger
+	tables         *table.Tables
+	channels       *peers.Channels
+	bpf            *datapath.Datapath
+	own            *clustermesh.Own
+	balancer       *services.Deriver
+	awaitVacated   *callback[func(context.Context, identity.Endpoint) error]
+	gatewayProxies *proxy.Proxies
+	podProxies     *proxy.Proxies
 
 	// targets is the reconciler that flush waits for. It writes through the guard.
 	targets callback[*reconcile.Reconciler[lb.Target]]
@@ -37,9 +41,9 @@ type vacatePart struct {
 }
 
 func (p *vacatePart) Start(_ context.Context, r *runner) error {
-	p.proxies, p.fences = allProxies{p.l7Proxy.proxies, p.gatewayProxy.proxies}, p.datapath.bpf.Fences()
-	p.protect(r, p.datapath.bpf.Addresses(), p.datapath.bpf.Targets())
-	p.pods.awaitVacated.set(p.admit)
+	p.proxies, p.fences = allProxies{p.podProxies, p.gatewayProxies}, p.bpf.Fences()
+	p.protect(r, p.bpf.Addresses(), p.bpf.Targets())
+	p.awaitVacated.set(p.admit)
 	return nil
 }
 
@@ -48,14 +52,14 @@ func (p *vacatePart) protect(r *runner, addresses vacate.AddressMap, inherited v
 
 	p.guard = vacate.New(vacate.Config{
 		Tables: p.tables, Addresses: addresses, Inherited: inherited, Flush: p.flush, Log: p.log,
-		Proxies: p.proxies, Fences: p.fences, Derived: p.store.channels.IsUsable,
+		Proxies: p.proxies, Fences: p.fences, Derived: p.channels.IsUsable,
 	})
 	r.Go(p.guard.Run)
 }
 
 // flush follows the removal of a backend from the tables to the kernel.
 func (p *vacatePart) flush(ctx context.Context, prune bool) error {
-	if err := p.services.balancer.Flush(ctx); err != nil {
+	if err := p.balancer.Flush(ctx); err != nil {
 		return err
 	}
 
@@ -86,7 +90,7 @@ func (p *vacatePart) admit(ctx context.Context, ep identity.Endpoint) error {
 	}
 
 	published := make(chan struct{})
-	p.node.own.After(ctx, func() { close(published) })
+	p.own.After(ctx, func() { close(published) })
 	select {
 	case <-published:
 	case <-ctx.Done():

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"causeway/identity"
+	"causeway/internal/companion"
 	"causeway/tunnel/underlay"
 	"causeway/tunnel/wireguard"
 )
@@ -16,12 +17,12 @@ import (
 // wireGuardPart creates the WireGuard devices, without keys, in the background.
 // Userspace WireGuard takes longer to start than the BPF programs to load.
 type wireGuardPart struct {
-	cfg        Config
-	log        *slog.Logger
-	cilium     *ciliumPart
-	nodeNumber *nodeNumberPart
-	companions *companionsPart
-	underlay   *underlayPart
+	cfg            Config
+	log            *slog.Logger
+	cilium         ciliumSetup
+	self           identity.Node
+	wireGuardGroup *companion.Group
+	underlay       underlayLink
 
 	// deviceName is the prefix of the devices' names.
 	deviceName string
@@ -31,8 +32,7 @@ type wireGuardPart struct {
 
 func (p *wireGuardPart) Start(ctx context.Context, _ *runner) (err error) {
 	p.wait = func() {}
-	self := p.nodeNumber.self
-	p.deviceName, err = p.cfg.nameWireGuard(p.cilium.wireGuardName, self.TunnelAddress(0))
+	p.deviceName, err = p.cfg.nameWireGuard(p.cilium.wireGuardName, p.self.TunnelAddress(0))
 	if err != nil {
 		return err
 	}
@@ -52,21 +52,20 @@ func (p *wireGuardPart) Close() error {
 // config returns the WireGuard settings from the configuration.
 func (p *wireGuardPart) config() (wireguard.Config, error) {
 	c := p.cfg.Encryption
-	self := p.nodeNumber.self
 	program, err := os.Executable()
 	if err != nil {
 		return wireguard.Config{}, fmt.Errorf("locate this binary to run userspace WireGuard: %w", err)
 	}
 	cfg := wireguard.Config{
 		StateDir: filepath.Join(p.cfg.StateDir, "wireguard"), Node: p.cfg.Node.Address, Name: p.deviceName,
-		Kind: c.Kind, Group: p.companions.wireGuard,
+		Kind: c.Kind, Group: p.wireGuardGroup,
 		Command: []string{program, "wireguard"}, MTU: underlay.WireGuardMTU(p.underlay.mtu.Underlay, p.cfg.Node.Address),
 		VXLANPort: p.cfg.Node.VXLANPort, Log: p.log,
 		Unlisted: p.cfg.Cluster.Chained, TransitDir: p.cfg.transitDir(),
 	}
 	cfg.Keepalive, _ = time.ParseDuration(c.Keepalive) // validated with the configuration
 	for slot := range uint8(identity.TunnelSlots) {
-		cfg.Tunnel[slot], cfg.MeshTunnel[slot] = self.TunnelAddress(slot), self.MeshTunnelAddress(slot)
+		cfg.Tunnel[slot], cfg.MeshTunnel[slot] = p.self.TunnelAddress(slot), p.self.MeshTunnelAddress(slot)
 		cfg.Ports[slot] = p.cilium.wireGuardPorts[slot]
 	}
 	return cfg, nil

@@ -1,343 +1,399 @@
 package agent
 
 import (
-	"context"
 	"log/slog"
 
-	"causeway/agent/internal/problems"
 	"causeway/agent/internal/wallclock"
 	"causeway/clustermesh"
 	"causeway/clustermesh/table"
 	"causeway/identity"
 )
 
-// wire returns the agent's parts in start order, each with its dependencies.
-// A part can name only those above it, which have started before it and are closed
-// after it. TestStartOrder has the reasons for the orders that no dependency implies.
+// wire starts the agent's parts in order, and gives each what earlier ones have built.
+// They are closed in reverse. TestStartOrder has the reasons for the orders that no
+// dependency implies.
 //
 // The status lists problems in the order of their registration, which users see. Parts
 // whose problems belong further down than their start have them registered here.
 //
 // Each part has its own copy of cfg, which has what the administrator has set. For the
 // settings that the agent resolves, see effectiveConfigPart.
-func wire(cfg Config, log *slog.Logger, clock wallclock.Clock, tables *table.Tables) []part {
+func wire(r *runner, cfg Config, log *slog.Logger, clock wallclock.Clock, tables *table.Tables) {
 	refusals := table.NewRefusals()
 	roster := clustermesh.NewRoster(tables, identity.NodeName{Cluster: cfg.Cluster.Name, Node: cfg.Node.Name})
-	var parts []part
 
 	// Open the listeners, and reject a node that cannot run the agent. The local API's
 	// socket comes before any change to the node, so that a second agent fails before
 	// it touches a running one's state.
-	add(&parts, &tablesPart{tables: tables, refusals: refusals})
-	socket := add(&parts, &socketPart{cfg: cfg})
-	add(&parts, &stateDirPart{cfg: cfg, log: log})
-	cilium := add(&parts, &ciliumPart{cfg: cfg, log: log, tables: tables})
-	vxlanPort := add(&parts, &vxlanPortPart{cfg: cfg})
-	metrics := add(&parts, &metricsPart{cfg: cfg})
-	xdsListener := add(&parts, &xdsListenerPart{cfg: cfg})
+	start(r, &tablesPart{tables: tables, refusals: refusals})
+	socket := start(r, &socketPart{cfg: cfg})
+	start(r, &stateDirPart{cfg: cfg, log: log})
+	cilium := start(r, &ciliumPart{cfg: cfg, log: log, tables: tables})
+	vxlanPort := start(r, &vxlanPortPart{cfg: cfg})
+	metrics := start(r, &metricsPart{cfg: cfg})
+	xdsListener := start(r, &xdsListenerPart{cfg: cfg})
 
 	// Answer the CNI plugin before etcd is needed, because etcd's volume may need a pod.
-	boot := add(&parts, &bootPart{cfg: cfg, log: log, socket: socket, cilium: cilium})
+	boot := start(r, &bootPart{cfg: cfg, log: log, socket: socket.listener, cilium: cilium.ciliumSetup})
 
 	// Connect to etcd, and determine the cluster ID and the node number, which the
 	// datapath needs when it loads.
-	credentials := add(&parts, &credentialsPart{cfg: cfg, log: log, clock: clock})
-	etcd := add(&parts, &etcdPart{cfg: cfg, log: log, roster: roster})
-	add(&parts, &renewalPart{cfg: cfg, credentials: credentials, etcd: etcd})
-	clusterID := add(&parts, &clusterIDPart{cfg: cfg, log: log, etcd: etcd})
-	store := add(&parts, &storePart{cfg: cfg, etcd: etcd, clusterID: clusterID})
-	nodeNumber := add(&parts, &nodeNumberPart{cfg: cfg, log: log, clusterID: clusterID, store: store})
+	credentials := start(r, &credentialsPart{cfg: cfg, log: log, clock: clock})
+	etcd := start(r, &etcdPart{cfg: cfg, log: log, roster: roster})
+	start(r, &renewalPart{cfg: cfg, renewer: credentials.keeper, store: etcd.client})
+	clusterID := start(r, &clusterIDPart{cfg: cfg, log: log, store: etcd.client})
+	stores := start(r, &storesPart{cfg: cfg, store: etcd.client, clusterID: clusterID.id})
+	nodeNumber := start(r, &nodeNumberPart{cfg: cfg, log: log, store: etcd.client, clusterID: clusterID.id})
 
 	// Start the companion processes and examine the network. Transit links and userspace
 	// WireGuard come up while the BPF programs load.
-	companions := add(&parts, &companionsPart{cfg: cfg, log: log})
-	transit := add(&parts, &transitPart{cfg: cfg, log: log, cilium: cilium, companions: companions})
-	underlay := add(&parts, &underlayPart{cfg: cfg, log: log, nodeNumber: nodeNumber})
-	hostGuard := add(&parts, &hostGuardPart{cfg: cfg, nodeNumber: nodeNumber, underlay: underlay})
-	wireGuard := add(&parts, &wireGuardPart{
-		cfg: cfg, log: log, cilium: cilium, nodeNumber: nodeNumber, companions: companions, underlay: underlay,
+	companions := start(r, &companionsPart{cfg: cfg, log: log})
+	transit := start(r, &transitPart{cfg: cfg, log: log, cilium: cilium.ciliumSetup, transitGroup: companions.transit})
+	underlay := start(r, &underlayPart{cfg: cfg, log: log, self: nodeNumber.self})
+	hostGuard := start(r, &hostGuardPart{cfg: cfg, self: nodeNumber.self, underlay: underlay.underlayLink})
+	wireGuard := start(r, &wireGuardPart{
+		cfg: cfg, log: log, cilium: cilium.ciliumSetup, self: nodeNumber.self, wireGuardGroup: companions.wireGuard,
+		underlay: underlay.underlayLink,
 	})
 
 	// Set up the kernel. The BPF programs come before encryption, because their guard
 	// keeps traffic that requires it from leaving in plaintext.
-	datapath := add(&parts, &datapathPart{
-		cfg: cfg, log: log, tables: tables, cilium: cilium, nodeNumber: nodeNumber, underlay: underlay,
+	datapath := start(r, &datapathPart{
+		cfg: cfg, log: log, tables: tables, cilium: cilium.ciliumSetup, self: nodeNumber.self,
+		underlay: underlay.underlayLink,
 	})
-	routes := add(&parts, &routesPart{cfg: cfg, nodeNumber: nodeNumber, underlay: underlay, datapath: datapath})
-	firewall := add(&parts, &firewallPart{
-		cfg: cfg, log: log, cilium: cilium, nodeNumber: nodeNumber, datapath: datapath,
+	routes := start(r, &routesPart{
+		cfg: cfg, self: nodeNumber.self, underlay: underlay.underlayLink, bpf: datapath.bpf, device: datapath.device,
 	})
-	conntrack := add(&parts, &conntrackPart{cfg: cfg, tables: tables, firewall: firewall})
-	encryption := add(&parts, &encryptionPart{
-		cfg: cfg, log: log, tables: tables, store: store, nodeNumber: nodeNumber, transit: transit,
-		underlay: underlay, wireGuard: wireGuard, datapath: datapath,
+	firewall := start(r, &firewallPart{
+		cfg: cfg, log: log, cilium: cilium.ciliumSetup, self: nodeNumber.self, device: datapath.device,
 	})
-	upkeep := add(&parts, &upkeepPart{
-		cfg: cfg, log: log, cilium: cilium, vxlanPort: vxlanPort, nodeNumber: nodeNumber, underlay: underlay,
-		hostGuard: hostGuard, datapath: datapath, routes: routes, firewall: firewall,
+	conntrack := start(r, &conntrackPart{cfg: cfg, tables: tables, firewall: firewall.rules})
+	encryption := start(r, &encryptionPart{
+		cfg: cfg, log: log, tables: tables, channels: stores.channels, self: nodeNumber.self, transit: transit.client,
+		underlay: underlay.underlayLink, wireGuard: wireGuard, bpf: datapath.bpf,
 	})
-	bigTCP := add(&parts, &bigTCPPart{cfg: cfg, log: log, tables: tables, datapath: datapath, upkeep: upkeep})
+	upkeep := start(r, &upkeepPart{
+		cfg: cfg, log: log, watchCilium: cilium.watch, watchVXLANPort: vxlanPort.watch, self: nodeNumber.self,
+		underlay: underlay.underlayLink, hostGuard: hostGuard, bpf: datapath.bpf, vxlan: datapath.vxlan,
+		device: datapath.device, routes: routes.kernel, localAddresses: routes.locals, firewall: firewall.rules,
+	})
+	bigTCP := start(r, &bigTCPPart{cfg: cfg, log: log, tables: tables, device: datapath.device, upkeep: upkeep.checks})
 
 	// Create the sources of the tables, and restore their saved state. The gateway's rows
 	// come before the Services, which must not be programmed without their access controls.
-	node := add(&parts, &nodePart{
-		cfg: cfg, log: log, tables: tables, store: store, nodeNumber: nodeNumber, transit: transit,
-		underlay: underlay, datapath: datapath, encryption: encryption,
+	node := start(r, &nodePart{
+		cfg: cfg, log: log, tables: tables, channels: stores.channels, self: nodeNumber.self,
+		transitEntry: transit.entry, underlay: underlay.underlayLink, bpf: datapath.bpf, device: datapath.device,
+		encryption: encryption.enc, publishKeys: &encryption.publishKeys,
 	})
-	localAPI := add(&parts, &localAPIPart{
-		cfg: cfg, log: log, tables: tables, socket: socket, metrics: metrics, node: node,
+	localAPI := start(r, &localAPIPart{
+		cfg: cfg, log: log, tables: tables, socket: socket.listener, metricsPort: metrics.port, node: node.info,
 	})
-	lastKnown := add(&parts, &lastKnownPart{cfg: cfg, log: log, store: store, datapath: datapath, node: node})
-	gatewayObjects := add(&parts, &gatewayObjectsPart{cfg: cfg, log: log, clock: clock, tables: tables, store: store})
-	gatewayRows := add(&parts, &gatewayRowsPart{
-		cfg: cfg, log: log, tables: tables, store: store, lastKnown: lastKnown, gatewayObjects: gatewayObjects,
+	lastKnown := start(r, &lastKnownPart{
+		cfg: cfg, log: log, channels: stores.channels, origin: datapath.origin, node: node.info,
+		previousIncarnation: node.previousIncarnation,
 	})
-	services := add(&parts, &servicesPart{
-		cfg: cfg, log: log, tables: tables, refusals: refusals, cilium: cilium, store: store, routes: routes,
-		upkeep: upkeep, node: node, gatewayRows: gatewayRows,
+	gatewayObjects := start(r, &gatewayObjectsPart{
+		cfg: cfg, log: log, clock: clock, tables: tables, store: etcd.client, channels: stores.channels,
 	})
-	identities := add(&parts, &identitiesPart{cfg: cfg, log: log, tables: tables, clusterID: clusterID, store: store})
-	add(&parts, &boundariesPart{cfg: cfg, tables: tables, store: store, node: node, services: services})
-	clusterDrain := add(&parts, &clusterDrainPart{
-		cfg: cfg, log: log, clock: clock, tables: tables, store: store, services: services,
+	gatewayRows := start(r, &gatewayRowsPart{
+		cfg: cfg, log: log, tables: tables, store: etcd.client, lastKnown: lastKnown,
+		gatewayObjects: gatewayObjects.objects,
+	})
+	services := start(r, &servicesPart{
+		cfg: cfg, log: log, tables: tables, refusals: refusals, cilium: cilium.ciliumSetup, store: etcd.client,
+		channels: stores.channels, localAddresses: routes.locals, upkeep: upkeep.checks, node: node.info,
+		claims: node.claims, own: node.own, gatewayRows: gatewayRows.rows,
+	})
+	identities := start(r, &identitiesPart{
+		cfg: cfg, log: log, tables: tables, store: etcd.client, clusterID: clusterID.id,
+	})
+	start(r, &boundariesPart{
+		cfg: cfg, tables: tables, channels: stores.channels, node: node.info, balancer: services.balancer,
+	})
+	clusterDrain := start(r, &clusterDrainPart{
+		cfg: cfg, log: log, clock: clock, tables: tables, store: etcd.client, channels: stores.channels,
+		balancer: services.balancer,
 	})
 
 	// Prepare the watch of Kubernetes. The API server need not be reachable yet.
-	kubernetes := add(&parts, &kubernetesPart{
-		cfg: cfg, log: log, tables: tables, refusals: refusals, cilium: cilium, clusterID: clusterID,
-		services: services,
+	kubernetes := start(r, &kubernetesPart{
+		cfg: cfg, log: log, tables: tables, refusals: refusals, cilium: cilium.ciliumSetup, clusterID: clusterID.id,
+		balancer: services.balancer,
 	})
 
 	// Restore the history of events, buffer flow records, and export them.
-	history := add(&parts, &historyPart{
-		cfg: cfg, log: log, clock: clock, tables: tables, services: services, kubernetes: kubernetes,
+	history := start(r, &historyPart{
+		cfg: cfg, log: log, clock: clock, tables: tables, balancer: services.balancer, kubernetes: kubernetes.source,
 	})
-	flows := add(&parts, &flowsPart{
-		cfg: cfg, tables: tables, store: store, node: node, localAPI: localAPI, history: history,
+	flows := start(r, &flowsPart{
+		cfg: cfg, tables: tables, channels: stores.channels, node: node.info, claims: node.claims,
+		server: localAPI.server, history: history.recorder,
 	})
-	flowSinks := add(&parts, &flowSinksPart{cfg: cfg, log: log, flows: flows})
-	report(&parts, gatewayRows.problems)
+	flowSinks := start(r, &flowSinksPart{cfg: cfg, log: log, flowBuffer: flows.buffer})
+	r.problems.Register(gatewayRows.problems)
 
 	// Prepare the path of external clients.
-	gatewayPath := add(&parts, &gatewayPathPart{
-		cfg: cfg, log: log, tables: tables, store: store, datapath: datapath, routes: routes, upkeep: upkeep,
-		node: node, gatewayRows: gatewayRows, kubernetes: kubernetes,
+	gatewayPath := start(r, &gatewayPathPart{
+		cfg: cfg, log: log, tables: tables, store: etcd.client, channels: stores.channels, bpf: datapath.bpf,
+		device: datapath.device, localAddresses: routes.locals, upkeep: upkeep.checks, node: node.info,
+		claims: node.claims, own: node.own, gatewayRows: gatewayRows.rows, kubernetes: kubernetes.source,
 	})
-	report(&parts, kubernetes.problems)
-	add(&parts, &interfacesPart{log: log, datapath: datapath, node: node, services: services, gatewayPath: gatewayPath})
-	handover := add(&parts, &handoverPart{
-		cfg: cfg, log: log, tables: tables, datapath: datapath, services: services, kubernetes: kubernetes,
+	r.problems.Register(kubernetes.problems)
+	start(r, &interfacesPart{
+		log: log, bpf: datapath.bpf, encryptInCluster: node.encryptInCluster, balancer: services.balancer,
+		gatewayPath: gatewayPath.path,
+	})
+	handover := start(r, &handoverPart{
+		cfg: cfg, log: log, tables: tables, bpf: datapath.bpf, balancer: services.balancer,
+		kubernetes: kubernetes.source, kubernetesSynced: kubernetes.synced,
 	})
 
 	// Restore the policies before the pods, which are admitted only once theirs apply.
-	inspection := add(&parts, &inspectionPart{
-		cfg: cfg, log: log, credentials: credentials, store: store, kubernetes: kubernetes,
+	inspection := start(r, &inspectionPart{
+		cfg: cfg, log: log, nodeAPI: credentials.nodeAPI, store: etcd.client, kubernetes: kubernetes.source,
 	})
-	policies := add(&parts, &policiesPart{
-		cfg: cfg, log: log, clock: clock, tables: tables, cilium: cilium, store: store, datapath: datapath,
-		node: node, gatewayRows: gatewayRows, services: services, kubernetes: kubernetes, gatewayPath: gatewayPath,
-		inspection: inspection,
+	policies := start(r, &policiesPart{
+		cfg: cfg, log: log, clock: clock, tables: tables, cilium: cilium.ciliumSetup, store: etcd.client,
+		channels: stores.channels, bpf: datapath.bpf, noTransit: datapath.noTransit, node: node.info, own: node.own,
+		encryptInCluster: node.encryptInCluster, gatewayRows: gatewayRows.rows, balancer: services.balancer,
+		kubernetes: kubernetes.source, gatewayPath: gatewayPath.path, inspectionKeys: inspection.keys,
+		inspectionSecrets: inspection.secrets,
 	})
-	flowCollector := add(&parts, &flowCollectorPart{
-		cfg: cfg, log: log, tables: tables, store: store, datapath: datapath, node: node, services: services,
-		flows: flows, flowSinks: flowSinks, policies: policies,
+	flowCollector := start(r, &flowCollectorPart{
+		cfg: cfg, log: log, tables: tables, channels: stores.channels, bpf: datapath.bpf, node: node.info,
+		balancer: services.balancer, flowBuffer: flows.buffer, flowSink: flowSinks.add, policies: policies.enforcer,
 	})
-	intercept := add(&parts, &interceptPart{
-		cfg: cfg, tables: tables, store: store, datapath: datapath, node: node, kubernetes: kubernetes,
+	intercept := start(r, &interceptPart{
+		cfg: cfg, tables: tables, channels: stores.channels, bpf: datapath.bpf, node: node.info, claims: node.claims,
+		own: node.own, kubernetes: kubernetes.source,
 	})
-	pods := add(&parts, &podsPart{
-		cfg: cfg, log: log, tables: tables, cilium: cilium, boot: boot, store: store, bigTCP: bigTCP, node: node,
-		identities: identities, kubernetes: kubernetes, policies: policies, intercept: intercept,
+	pods := start(r, &podsPart{
+		cfg: cfg, log: log, tables: tables, cilium: cilium.ciliumSetup, gate: boot.gate, store: etcd.client,
+		enableBigTCP: bigTCP.addPod, node: node.info, own: node.own, allocator: identities.allocator,
+		kubernetes: kubernetes.source, policies: policies.enforcer, awaitEncryption: intercept.wait,
 	})
-	add(&parts, &podUpkeepPart{upkeep: upkeep, pods: pods})
-	add(&parts, &identityRenewalPart{log: log, roster: roster, identities: identities, pods: pods})
-	add(&parts, &workloadIdentityPart{
-		cfg: cfg, log: log, tables: tables, credentials: credentials, store: store, node: node, services: services,
-		kubernetes: kubernetes,
+	start(r, &podUpkeepPart{upkeep: upkeep.checks, pods: pods.manager})
+	start(r, &identityRenewalPart{log: log, roster: roster, allocator: identities.allocator, pods: pods.manager})
+	start(r, &workloadIdentityPart{
+		cfg: cfg, log: log, tables: tables, nodeAPI: credentials.nodeAPI, store: etcd.client,
+		channels: stores.channels, node: node.info, balancer: services.balancer, kubernetes: kubernetes.source,
 	})
-	departed := add(&parts, &departedPart{
-		cfg: cfg, log: log, tables: tables, roster: roster, credentials: credentials, store: store,
-		kubernetes: kubernetes,
+	departed := start(r, &departedPart{
+		cfg: cfg, log: log, tables: tables, roster: roster, nodeAPI: credentials.nodeAPI, store: etcd.client,
+		kubernetes: kubernetes.source,
 	})
-	add(&parts, &externalBackendsPart{cfg: cfg, log: log, store: store, node: node, kubernetes: kubernetes, pods: pods})
+	start(r, &externalBackendsPart{
+		cfg: cfg, log: log, channels: stores.channels, own: node.own, external: node.external,
+		kubernetes: kubernetes.source, pods: pods.manager,
+	})
 
 	// Create the protocols between nodes. Gossip and the path check send their probes
 	// through the datapath, and the exporter announces its entries through gossip.
-	probes := add(&parts, &probesPart{
-		cfg: cfg, log: log, tables: tables, transit: transit, datapath: datapath, encryption: encryption, node: node,
+	probes := start(r, &probesPart{
+		cfg: cfg, log: log, tables: tables, transit: transit.client, bpf: datapath.bpf, encryption: encryption.enc,
+		tunnels: encryption.tunnels, tunnelPorts: encryption.ports, node: node.info,
 	})
-	gossip := add(&parts, &gossipPart{
-		cfg: cfg, log: log, tables: tables, refusals: refusals, store: store, node: node, gatewayPath: gatewayPath,
-		probes: probes,
+	gossip := start(r, &gossipPart{
+		cfg: cfg, log: log, tables: tables, refusals: refusals, store: etcd.client, channels: stores.channels,
+		node: node.info, signingKey: node.signingKey, gatewayPath: gatewayPath.path, echo: probes.echo,
+		linkDown: probes.linkDown,
 	})
-	add(&parts, &nodeObjectPart{
-		cfg: cfg, transit: transit, node: node, services: services, kubernetes: kubernetes, gatewayPath: gatewayPath,
-		gossip: gossip,
+	start(r, &nodeObjectPart{
+		cfg: cfg, transit: transit.client, own: node.own, balancer: services.balancer, kubernetes: kubernetes.source,
+		setNodeMarks: gatewayPath.setNode, gossip: gossip.member,
 	})
-	export := add(&parts, &exportPart{
-		cfg: cfg, log: log, tables: tables, boot: boot, credentials: credentials, store: store, node: node,
-		gatewayRows: gatewayRows, services: services, kubernetes: kubernetes, handover: handover, policies: policies,
-		departed: departed, gossip: gossip,
+	export := start(r, &exportPart{
+		cfg: cfg, log: log, tables: tables, boot: boot, nodeAPI: credentials.nodeAPI, store: etcd.client,
+		channels: stores.channels, node: node.info, own: node.own, external: node.external,
+		gatewayRows: gatewayRows.rows, balancer: services.balancer, kubernetes: kubernetes.source,
+		kubernetesSynced: kubernetes.synced, handoverUnfinished: handover.unfinished, policies: policies.enforcer,
+		removeDeletedNodes: departed.removeDeleted, gossip: gossip.member, publishNews: gossip.publishNews,
+		exportSettled: &gossip.exportSettled,
 	})
-	report(&parts, gatewayObjects.problems, probes.problems, gossip.problems)
-	pathCheck := add(&parts, &pathCheckPart{
-		cfg: cfg, log: log, tables: tables, datapath: datapath, node: node, probes: probes, gossip: gossip,
+	r.problems.Register(gatewayObjects.problems, probes.problems, gossip.problems)
+	pathCheck := start(r, &pathCheckPart{
+		cfg: cfg, log: log, tables: tables, bpf: datapath.bpf, node: node.info, echo: probes.echo,
+		links: probes.links, doubt: &probes.doubt, liveness: gossip.liveness,
 	})
-	add(&parts, &probeRepliesPart{probes: probes, gossip: gossip, pathCheck: pathCheck})
-	outages := add(&parts, &outagesPart{
-		cfg: cfg, tables: tables, store: store, encryption: encryption, node: node, probes: probes, gossip: gossip,
-		pathCheck: pathCheck,
+	start(r, &probeRepliesPart{
+		echo: probes.echo, closeEcho: probes.closeEcho, links: probes.links, gossip: gossip.member,
+		pathCheck: pathCheck.checker,
 	})
-	keyring := add(&parts, &keyringPart{log: log, store: store, gossip: gossip})
-	add(&parts, &revokedPart{cfg: cfg, store: store, gossip: gossip})
-	add(&parts, &transitLinksPart{log: log, transit: transit, encryption: encryption, gossip: gossip})
+	outages := start(r, &outagesPart{
+		cfg: cfg, tables: tables, channels: stores.channels, tunnelPorts: encryption.ports, node: node.info,
+		links: probes.links, linkDown: probes.linkDown, blocked: &probes.blocked, gossip: gossip.member,
+		pathCheck: pathCheck.checker,
+	})
+	keyring := start(r, &keyringPart{
+		log: log, store: etcd.client, gossip: gossip.member, ringChanged: gossip.ringChanged,
+	})
+	start(r, &revokedPart{cfg: cfg, store: etcd.client, liveness: gossip.liveness})
+	start(r, &transitLinksPart{log: log, transit: transit.client, encryption: encryption.enc, gossip: gossip.member})
 
 	// Create the protocol between clusters.
-	peering := add(&parts, &peeringPart{
-		cfg: cfg, log: log, clock: clock, tables: tables, refusals: refusals, etcd: etcd, clusterID: clusterID,
-		store: store, transit: transit, datapath: datapath, encryption: encryption, node: node, flows: flows,
-		policies: policies, gossip: gossip, keyring: keyring,
+	peering := start(r, &peeringPart{
+		cfg: cfg, log: log, clock: clock, tables: tables, refusals: refusals, cilium: cilium.ciliumSetup,
+		store: etcd.client, etcd: etcd, idAssigned: clusterID.assigned, renumber: clusterID.renumber,
+		channels: stores.channels, transit: transit.client, bpf: datapath.bpf, reachedIPs: datapath.reached,
+		proofs: encryption.proofs, node: node.info, signingKey: node.signingKey, claims: node.claims,
+		fanout: flows.mesh, flowTransport: &flows.transport, policies: policies.enforcer, askPolicy: &policies.ask,
+		gossip: gossip.member, setSealSecret: gossip.setSealSecret, keyring: keyring.syncer,
 	})
 
 	// Supervise the proxies, which are configured from the Services and the policies.
-	gatewayProxy := add(&parts, &gatewayProxyPart{
-		cfg: cfg, log: log, tables: tables, store: store, companions: companions, datapath: datapath, node: node,
-		gatewayRows: gatewayRows, services: services, kubernetes: kubernetes, gatewayPath: gatewayPath,
-		policies: policies, flowCollector: flowCollector, probes: probes,
+	gatewayProxy := start(r, &gatewayProxyPart{
+		cfg: cfg, log: log, tables: tables, channels: stores.channels, gatewayGroup: companions.gateway,
+		bpf: datapath.bpf, node: node.info, gatewayRows: gatewayRows.rows, balancer: services.balancer,
+		kubernetesSynced: kubernetes.synced, gatewayPath: gatewayPath.path, policies: policies.enforcer,
+		flowCollector: flowCollector, roundTrips: probes.roundTrips,
 	})
-	add(&parts, &gatewayAPIPart{
-		cfg: cfg, tables: tables, gatewayObjects: gatewayObjects, gatewayRows: gatewayRows, gatewayPath: gatewayPath,
-		policies: policies, gatewayProxy: gatewayProxy,
+	start(r, &gatewayAPIPart{
+		cfg: cfg, tables: tables, gatewayObjects: gatewayObjects.objects, gatewayRows: gatewayRows.rows,
+		gatewayPath: gatewayPath.path, policies: policies.enforcer, gatewayOutage: gatewayProxy.outage,
 	})
-	l7Proxy := add(&parts, &l7ProxyPart{
-		cfg: cfg, log: log, tables: tables, companions: companions, datapath: datapath, node: node,
-		gatewayRows: gatewayRows, services: services, inspection: inspection, policies: policies,
-		flowCollector: flowCollector, probes: probes, gatewayProxy: gatewayProxy,
+	l7Proxy := start(r, &l7ProxyPart{
+		cfg: cfg, log: log, tables: tables, proxyGroup: companions.proxy, bpf: datapath.bpf, node: node.info,
+		gatewayRows: gatewayRows.rows, balancer: services.balancer, inspectionKeys: inspection.keys,
+		policies: policies.enforcer, flowCollector: flowCollector, roundTrips: probes.roundTrips,
+		gatewayProxies: gatewayProxy.proxies, feedGate: gatewayProxy.feedGate,
 	})
-	add(&parts, &restrictionsPart{
-		cfg: cfg, log: log, tables: tables, cilium: cilium, store: store, datapath: datapath, upkeep: upkeep,
-		node: node, gatewayRows: gatewayRows, l7Proxy: l7Proxy,
+	start(r, &restrictionsPart{
+		cfg: cfg, log: log, tables: tables, cilium: cilium.ciliumSetup, channels: stores.channels, bpf: datapath.bpf,
+		upkeep: upkeep.checks, own: node.own, gatewayRows: gatewayRows.rows, podProxies: l7Proxy.proxies,
 	})
-	add(&parts, &resetsPart{
-		cfg: cfg, log: log, tables: tables, store: store, datapath: datapath, node: node, services: services,
-		pathCheck: pathCheck, gatewayProxy: gatewayProxy, l7Proxy: l7Proxy,
+	start(r, &resetsPart{
+		cfg: cfg, log: log, tables: tables, channels: stores.channels, bpf: datapath.bpf, node: node.info,
+		balancer: services.balancer, pathCheck: pathCheck.checker, gatewayProxies: gatewayProxy.proxies,
+		podProxies: l7Proxy.proxies,
 	})
-	add(&parts, &connectMovesPart{log: log, tables: tables, datapath: datapath, probes: probes})
+	start(r, &connectMovesPart{log: log, tables: tables, bpf: datapath.bpf, roundTrips: probes.roundTrips})
 
 	// Contact other nodes, and watch the etcds. Handshakes and peers start their tasks
 	// immediately, so the parts that those call, or whose callbacks they use, are above.
-	prune := add(&parts, &prunePart{
-		store: store, transit: transit, encryption: encryption, node: node, services: services,
-		kubernetes: kubernetes, gatewayPath: gatewayPath, pods: pods, gossip: gossip,
+	prune := start(r, &prunePart{
+		channels: stores.channels, transit: transit.client, tunnels: encryption.tunnels, own: node.own,
+		balancer: services.balancer, kubernetes: kubernetes.source, redirectsKnown: kubernetes.redirects,
+		wakeGatewayPath: gatewayPath.path.Again, pods: pods.manager, entriesComplete: gossip.complete,
 	})
-	followers := add(&parts, &followersPart{
-		cfg: cfg, log: log, clock: clock, tables: tables, refusals: refusals, roster: roster, store: store,
-		transit: transit, datapath: datapath, node: node, lastKnown: lastKnown, gatewayRows: gatewayRows,
-		services: services, identities: identities, export: export, prune: prune,
+	followers := start(r, &followersPart{
+		cfg: cfg, log: log, clock: clock, tables: tables, refusals: refusals, roster: roster,
+		channels: stores.channels, transit: transit.client, origin: datapath.origin, blackholes: datapath.blackholes,
+		reachedIPs: datapath.reached, claims: node.claims, own: node.own, lastKnown: lastKnown,
+		gatewayRows: gatewayRows.rows, balancer: services.balancer, allocator: identities.allocator,
+		exporter: export.exporter, prune: prune,
 	})
-	add(&parts, &handshakesPart{encryption: encryption})
-	scopes := add(&parts, &scopesPart{
-		cfg: cfg, tables: tables, store: store, datapath: datapath, node: node, kubernetes: kubernetes,
+	start(r, &handshakesPart{encryption: encryption.enc})
+	scopes := start(r, &scopesPart{
+		cfg: cfg, tables: tables, store: etcd.client, channels: stores.channels, bpf: datapath.bpf, node: node.info,
+		kubernetes: kubernetes.source, kubernetesSynced: kubernetes.synced,
 	})
-	peers := add(&parts, &peersPart{
+	peers := start(r, &peersPart{
 		cfg: cfg, log: log, clock: clock, tables: tables, refusals: refusals, credentials: credentials, etcd: etcd,
-		store: store, transit: transit, encryption: encryption, node: node, lastKnown: lastKnown, probes: probes,
-		gossip: gossip, outages: outages, peering: peering, prune: prune, followers: followers, scopes: scopes,
+		channels: stores.channels, transit: transit.client, tunnelPorts: encryption.ports, node: node.info,
+		claims: node.claims, own: node.own, lastKnown: lastKnown, links: probes.links, gossip: gossip.member,
+		outageMonitor: outages.monitor, peering: peering.service, networks: peering.networks,
+		peerWatches: &peering.watches, peerApplied: &peering.applied, prune: prune, followers: followers,
+		scopes: scopes.keeper,
 	})
-	add(&parts, &clusterDrainAPIPart{clusterDrain: clusterDrain, peers: peers})
+	start(r, &clusterDrainAPIPart{drainer: clusterDrain.drainer, peers: peers.watches})
 
 	// Serve DNS, and configure what depends on the set of peers.
-	globalDNS := add(&parts, &globalDNSPart{
-		cfg: cfg, log: log, tables: tables, store: store, companions: companions, kubernetes: kubernetes,
-		gossip: gossip,
+	globalDNS := start(r, &globalDNSPart{
+		cfg: cfg, log: log, tables: tables, store: etcd.client, channels: stores.channels, dnsGroup: companions.dns,
+		kubernetesSynced: kubernetes.synced, gossip: gossip.member,
 	})
-	add(&parts, &hostDNSPart{
-		cfg: cfg, log: log, tables: tables, store: store, companions: companions, node: node, services: services,
+	start(r, &hostDNSPart{
+		cfg: cfg, log: log, tables: tables, channels: stores.channels, hostDNSGroup: companions.hostDNS,
+		node: node.info, balancer: services.balancer,
 	})
-	add(&parts, &dnsDelegationPart{cfg: cfg, tables: tables, globalDNS: globalDNS})
-	add(&parts, &rosterPart{cfg: cfg, log: log, roster: roster, store: store, peers: peers})
-	add(&parts, &transitConfigPart{
-		cfg: cfg, log: log, tables: tables, etcd: etcd, store: store, transit: transit, node: node,
-		kubernetes: kubernetes, peering: peering,
+	start(r, &dnsDelegationPart{cfg: cfg, tables: tables, describeDNS: globalDNS.describe})
+	start(r, &rosterPart{
+		cfg: cfg, log: log, roster: roster, store: etcd.client, channels: stores.channels, peers: peers.watches,
+	})
+	start(r, &transitConfigPart{
+		cfg: cfg, log: log, tables: tables, etcd: etcd, channels: stores.channels, transit: transit.client,
+		transitConfigured: transit.configured, node: node.info, own: node.own, kubernetes: kubernetes.source,
+		peering: peering.service,
 	})
 
 	// Apply the tables to the kernel. The saved peers are known by now, so the first prune
 	// removes only the state of clusters that are no longer peers.
-	add(&parts, &realIPsPart{
-		cfg: cfg, tables: tables, store: store, datapath: datapath, routes: routes, upkeep: upkeep, node: node,
-		handover: handover,
+	start(r, &realIPsPart{
+		cfg: cfg, tables: tables, channels: stores.channels, bpf: datapath.bpf, routes: routes.kernel,
+		inheritedPods: routes.takeInheritedPods(), upkeep: upkeep.checks, claims: node.claims,
+		handoverUnfinished: handover.unfinished,
 	})
-	vacate := add(&parts, &vacatePart{
-		log: log, tables: tables, store: store, datapath: datapath, node: node, services: services, pods: pods,
-		gatewayProxy: gatewayProxy, l7Proxy: l7Proxy,
+	vacate := start(r, &vacatePart{
+		log: log, tables: tables, channels: stores.channels, bpf: datapath.bpf, own: node.own,
+		balancer: services.balancer, awaitVacated: &pods.awaitVacated, gatewayProxies: gatewayProxy.proxies,
+		podProxies: l7Proxy.proxies,
 	})
-	add(&parts, &reconcilersPart{
-		log: log, tables: tables, clusterID: clusterID, store: store, nodeNumber: nodeNumber, datapath: datapath,
-		routes: routes, encryption: encryption, node: node, vacate: vacate,
+	start(r, &reconcilersPart{
+		log: log, tables: tables, store: etcd.client, idAssigned: clusterID.assigned, channels: stores.channels,
+		numberTaken: nodeNumber.taken, bpf: datapath.bpf, routes: routes.kernel, localAddresses: routes.locals,
+		encryption: encryption.enc, node: node.info, vacate: vacate.guard, vacateTargets: &vacate.targets,
 	})
-	add(&parts, &retractPart{
-		cfg: cfg, log: log, tables: tables, store: store, datapath: datapath, node: node, gossip: gossip,
+	start(r, &retractPart{
+		cfg: cfg, log: log, tables: tables, channels: stores.channels, origin: datapath.origin, node: node.info,
+		publishNews: gossip.publishNews,
 	})
-	add(&parts, &nativePart{cfg: cfg, log: log, tables: tables, datapath: datapath, node: node})
-	add(&parts, &movesPart{log: log, tables: tables, store: store, datapath: datapath, node: node, vacate: vacate})
+	start(r, &nativePart{cfg: cfg, log: log, tables: tables, bpf: datapath.bpf, node: node.info})
+	start(r, &movesPart{
+		log: log, tables: tables, channels: stores.channels, bpf: datapath.bpf, node: node.info, vacate: vacate.guard,
+	})
 
 	// Serve the remaining commands and APIs, and report on the node.
-	add(&parts, &hostServicesPart{
-		cfg: cfg, log: log, tables: tables, store: store, node: node, services: services, pods: pods,
+	start(r, &hostServicesPart{
+		cfg: cfg, log: log, tables: tables, store: etcd.client, channels: stores.channels, node: node.info,
+		declarer: services.declarer, pods: pods.manager,
 	})
-	add(&parts, &shutdownPart{log: log, pods: pods, gossip: gossip})
-	add(&parts, &uninstallPart{log: log, node: node})
-	add(&parts, &joinedPart{cfg: cfg, tables: tables, store: store})
-	add(&parts, &nodeCIDRsPart{cfg: cfg})
-	add(&parts, &limitationsPart{cfg: cfg, tables: tables, kubernetes: kubernetes})
-	add(&parts, &effectiveConfigPart{
-		cfg: cfg, cilium: cilium, clusterID: clusterID, underlay: underlay, wireGuard: wireGuard, datapath: datapath,
+	start(r, &shutdownPart{log: log, pods: pods.manager, gossip: gossip.member})
+	start(r, &uninstallPart{log: log, own: node.own})
+	start(r, &joinedPart{cfg: cfg, tables: tables, store: etcd.client, channels: stores.channels})
+	start(r, &nodeCIDRsPart{cfg: cfg})
+	start(r, &limitationsPart{cfg: cfg, tables: tables, kubernetes: kubernetes.source})
+	start(r, &effectiveConfigPart{
+		cfg: cfg, cilium: cilium.ciliumSetup, clusterID: clusterID.id, underlay: underlay.underlayLink,
+		wireGuardName: wireGuard.deviceName, cgroup: datapath.cgroup,
 	})
-	add(&parts, &recordingPart{store: store, history: history, l7Proxy: l7Proxy})
-	add(&parts, &serviceAPIPart{
-		tables: tables, datapath: datapath, node: node, services: services, export: export, outages: outages,
-		l7Proxy: l7Proxy, peers: peers,
+	start(r, &recordingPart{channels: stores.channels, history: history.recorder, proxyView: l7Proxy.view})
+	start(r, &serviceAPIPart{
+		tables: tables, bpf: datapath.bpf, node: node.info, external: node.external, declarer: services.declarer,
+		exporter: export.exporter, paths: outages, proxyView: l7Proxy.view, peers: peers.watches,
 	})
-	add(&parts, &peerAPIPart{
-		clock: clock, tables: tables, store: store, transit: transit, node: node, history: history, gossip: gossip,
-		outages: outages, peers: peers,
+	start(r, &peerAPIPart{
+		clock: clock, tables: tables, channels: stores.channels, transit: transit.client, node: node.info,
+		history: history.recorder, gossip: gossip.member, outageMonitor: outages.monitor, peers: peers.watches,
 	})
-	add(&parts, &gossipAPIPart{tables: tables, gossip: gossip, outages: outages, peering: peering})
-	add(&parts, &kernelAPIPart{
-		tables: tables, store: store, datapath: datapath, conntrack: conntrack, policies: policies,
+	start(r, &gossipAPIPart{
+		tables: tables, node: node.info, gossip: gossip.member, drainNode: gossip.drain,
+		outageMonitor: outages.monitor, peering: peering.service,
 	})
-	add(&parts, &udpSocketsPart{log: log, tables: tables, datapath: datapath})
-	add(&parts, &healthChecksPart{
-		cfg: cfg, log: log, tables: tables, node: node, kubernetes: kubernetes, gatewayProxy: gatewayProxy,
+	start(r, &kernelAPIPart{
+		tables: tables, channels: stores.channels, bpf: datapath.bpf, device: datapath.device,
+		conntrackDrops: conntrack.drops, policies: policies.enforcer,
 	})
-	add(&parts, &remoteAPIPart{cfg: cfg, log: log, tables: tables, localAPI: localAPI, kubernetes: kubernetes})
-	add(&parts, &xdsPart{cfg: cfg, clock: clock, tables: tables, xdsListener: xdsListener, peering: peering})
-	add(&parts, &hubblePart{cfg: cfg, clock: clock, flows: flows, peering: peering})
-	add(&parts, &uiPart{cfg: cfg, clock: clock, localAPI: localAPI, peering: peering})
-	add(&parts, &mapMeterPart{log: log, tables: tables, datapath: datapath})
-	add(&parts, &resourcesPart{log: log})
+	start(r, &udpSocketsPart{log: log, tables: tables, bpf: datapath.bpf})
+	start(r, &healthChecksPart{
+		cfg: cfg, log: log, tables: tables, node: node.info, kubernetes: kubernetes.source,
+		gatewayProxies: gatewayProxy.proxies,
+	})
+	start(r, &remoteAPIPart{cfg: cfg, log: log, tables: tables, server: localAPI.server, kubernetes: kubernetes.source})
+	start(r, &xdsPart{
+		cfg: cfg, clock: clock, tables: tables, xdsListener: xdsListener.listener, peering: peering.service,
+		serverSigner: peering.signer,
+	})
+	start(r, &hubblePart{
+		cfg: cfg, clock: clock, observer: flows.observer, peering: peering.service, serverSigner: peering.signer,
+	})
+	start(r, &uiPart{
+		cfg: cfg, clock: clock, server: localAPI.server, peering: peering.service, serverSigner: peering.signer,
+	})
+	start(r, &mapMeterPart{log: log, tables: tables, bpf: datapath.bpf})
+	start(r, &resourcesPart{log: log})
 
 	// Finish the startup.
-	add(&parts, &startedPart{cfg: cfg, log: log, boot: boot, datapath: datapath})
-
-	return parts
-}
-
-// add appends a part to the list, and returns it for the parts that depend on it.
-func add[P part](parts *[]part, p P) P {
-	*parts = append(*parts, p)
-	return p
-}
-
-// report registers checks of earlier parts at this point of the list.
-func report(parts *[]part, checks ...problems.Check) { add(parts, &reportPart{checks: checks}) }
-
-type reportPart struct {
-	noClose
-	checks []problems.Check
-}
-
-func (p *reportPart) Start(_ context.Context, r *runner) error {
-	r.problems.Register(p.checks...)
-	return nil
+	start(r, &startedPart{cfg: cfg, log: log, finishBoot: boot.finish, bpf: datapath.bpf, device: datapath.device})
 }

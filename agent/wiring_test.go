@@ -1,50 +1,105 @@
 package agent
 
 import (
+	"errors"
+	"go/ast"
+	"go/parser"
+	"go/token"
+	"go/types"
 	"log/slog"
-	"reflect"
+	"os"
+	"path/filepath"
+	"regexp"
 	"slices"
+	"strings"
 	"testing"
-	"time"
 
 	"causeway/agent/internal/wallclock"
-	"causeway/clustermesh"
-	"causeway/clustermesh/table"
 	"causeway/clustermesh/table/tabletest"
 )
 
-func wiredParts(t *testing.T) []part {
-	return wire(Config{Socket: "agent.sock"}, slog.New(slog.DiscardHandler), wallclock.Clock{Offset: time.Minute}, tabletest.New(t))
+// A wiredPart is a call of start in wiring.go.
+type wiredPart struct {
+	name string
+	// given has the fields that the call sets.
+	given []string
+}
+
+func wiredParts(t *testing.T) (parts []wiredPart) {
+	file, err := parser.ParseFile(token.NewFileSet(), "wiring.go", nil, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	for node := range ast.Preorder(file) {
+		literal, ok := node.(*ast.CompositeLit)
+		if !ok || !strings.HasSuffix(types.ExprString(literal.Type), "Part") {
+			continue
+		}
+		p := wiredPart{name: types.ExprString(literal.Type)}
+		for _, field := range literal.Elts {
+			p.given = append(p.given, types.ExprString(field.(*ast.KeyValueExpr).Key))
+		}
+		parts = append(parts, p)
+	}
+	return parts
+}
+
+// declaredDependencies returns the first paragraph of fields of each part.
+func declaredDependencies(t *testing.T) map[string][]string {
+	files, err := filepath.Glob("*.go")
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	paragraph := regexp.MustCompile(`(?m)^type (\w+Part) struct \{\n((?:\t.*\n)*)`)
+	field := regexp.MustCompile(`(?m)^\t(\w+) `)
+	all := map[string][]string{}
+	for _, file := range files {
+		if strings.HasSuffix(file, "_test.go") {
+			continue
+		}
+		text, err := os.ReadFile(file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, part := range paragraph.FindAllStringSubmatch(string(text), -1) {
+			var names []string
+			for _, match := range field.FindAllStringSubmatch(part[2], -1) {
+				names = append(names, match[1])
+			}
+			all[part[1]] = names
+		}
+	}
+	return all
 }
 
 // A dependency that wire omits would otherwise show only as a nil dereference in
 // the code path that uses it.
 func TestPartsHaveTheirDependencies(t *testing.T) {
-	shared := []reflect.Type{
-		reflect.TypeFor[Config](), reflect.TypeFor[*slog.Logger](), reflect.TypeFor[wallclock.Clock](),
-		reflect.TypeFor[*table.Tables](), reflect.TypeFor[*table.Refusals](), reflect.TypeFor[*clustermesh.Roster](),
-	}
-	parts := wiredParts(t)
-	for i, p := range parts {
-		for field, value := range reflect.ValueOf(p).Elem().Fields() {
-			isPart := field.Type.Implements(reflect.TypeFor[part]())
-			if !isPart && !slices.Contains(shared, field.Type) {
-				continue
-			}
-			if value.IsZero() {
-				t.Errorf("%T.%s is not set", p, field.Name)
-				continue
-			}
-			if !isPart {
-				continue
-			}
-			at := slices.IndexFunc(parts, func(other part) bool { return reflect.ValueOf(other).Equal(value) })
-			if at < 0 {
-				t.Errorf("%T.%s is not in the list of parts", p, field.Name)
-			} else if at >= i {
-				t.Errorf("%T.%s has not started when the part does", p, field.Name)
-			}
+	declared := declaredDependencies(t)
+	for _, p := range wiredParts(t) {
+		want := slices.Sorted(slices.Values(declared[p.name]))
+		if got := slices.Sorted(slices.Values(p.given)); !slices.Equal(got, want) {
+			t.Errorf("%s gets %v, but depends on %v", p.name, got, want)
 		}
+		delete(declared, p.name)
+	}
+
+	for name := range declared {
+		t.Errorf("%s is never started", name)
+	}
+}
+
+// After a failure, wire still reads the state of the parts that it skips.
+func TestWireSurvivesAFailedPart(t *testing.T) {
+	failure := errors.New("port in use")
+	err := runParts(t.Context(), func(r *runner) {
+		r.err = failure
+		wire(r, Config{}, slog.New(slog.DiscardHandler), wallclock.Clock{}, tabletest.New(t))
+	})
+	if !errors.Is(err, failure) {
+		t.Errorf("got error %v, want that of the part", err)
 	}
 }
 
@@ -52,7 +107,7 @@ func TestPartsHaveTheirDependencies(t *testing.T) {
 func TestStartOrder(t *testing.T) {
 	var names []string
 	for _, p := range wiredParts(t) {
-		names = append(names, reflect.TypeOf(p).Elem().Name())
+		names = append(names, p.name)
 	}
 	for _, order := range []struct{ first, then, why string }{
 		{"tables", "socket", "the database stops last"},
@@ -68,6 +123,7 @@ func TestStartOrder(t *testing.T) {
 		{"xdsListener", "boot", "a port conflict must stop the agent before it changes the node"},
 		{"policies", "pods", "a pod is admitted only once its policies apply"},
 		{"outages", "peers", "it sets a callback of the probes, which the peers use at once"},
+		{"pathCheck", "peers", "it sets another"},
 		{"node", "handshakes", "it publishes new WireGuard keys"},
 		{"handshakes", "peers", "other nodes learn of this run as early as possible"},
 		{"peers", "reconcilers", "the first prune removes the state of clusters that are no longer peers"},

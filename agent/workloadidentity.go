@@ -12,13 +12,16 @@ import (
 	"path/filepath"
 	"strings"
 
+	"causeway/agent/internal/peers"
 	"causeway/agent/internal/sections"
+	"causeway/agent/internal/services"
 	"causeway/agent/internal/statefile"
 	"causeway/agent/internal/workloads"
 	"causeway/clustermesh/table"
 	"causeway/identity"
 	"causeway/identity/nodeapi"
 	"causeway/identity/spiffe/svid"
+	"causeway/k8s/watch"
 	"causeway/kvstore"
 	"causeway/observe/api"
 )
@@ -31,14 +34,15 @@ const svidDirSuffix = ".svids"
 // no Kubernetes, it also runs this agent's issuer.
 type workloadIdentityPart struct {
 	noClose
-	cfg         Config
-	log         *slog.Logger
-	tables      *table.Tables
-	credentials *credentialsPart
-	store       *storePart
-	node        *nodePart
-	services    *servicesPart
-	kubernetes  *kubernetesPart
+	cfg        Config
+	log        *slog.Logger
+	tables     *table.Tables
+	nodeAPI    *nodeapi.Client
+	store      kvstore.Store
+	channels   *peers.Channels
+	node       identity.Node
+	balancer   *services.Deriver
+	kubernetes *watch.Source
 
 	// server is nil unless workload identity is enabled.
 	server *workloads.Server
@@ -62,15 +66,15 @@ func (p *workloadIdentityPart) Start(_ context.Context, r *runner) error {
 		return err
 	}
 	cfg.CSI, cfg.Socket, cfg.Processes = p.cfg.csiConfig(), p.cfg.WorkloadSocket.Path, processes
-	cfg.Listen = p.cfg.workloadAPIAddresses(p.node.info)
-	p.services.balancer.Reserve(cfg.Listen)
+	cfg.Listen = p.cfg.workloadAPIAddresses(p.node)
+	p.balancer.Reserve(cfg.Listen)
 	switch {
-	case p.kubernetes.source != nil:
-		cfg.Authority = svid.Remote(p.credentials.nodeAPI)
-		cfg.NamesEndpoint = p.kubernetes.source.PodNamesWorkloadAPI
+	case p.kubernetes != nil:
+		cfg.Authority = svid.Remote(p.nodeAPI)
+		cfg.NamesEndpoint = p.kubernetes.PodNamesWorkloadAPI
 	case p.cfg.nodeCredentials():
-		cfg.Authority = signByAddress{svid.Remote(p.credentials.nodeAPI), p.tables}
-		cfg.Rotate = (&svid.EtcdStore{Etcd: p.store.client}).RequestRotation
+		cfg.Authority = signByAddress{svid.Remote(p.nodeAPI), p.tables}
+		cfg.Rotate = (&svid.EtcdStore{Etcd: p.store}).RequestRotation
 	default:
 		if err := p.setupIssuer(&cfg, r); err != nil {
 			return err
@@ -93,12 +97,12 @@ func (p *workloadIdentityPart) setupIssuer(cfg *workloads.Config, r *runner) err
 	if err != nil {
 		return err
 	}
-	store := &svid.EtcdStore{Etcd: p.store.client, Cluster: cfg.Cluster}
+	store := &svid.EtcdStore{Etcd: p.store, Cluster: cfg.Cluster}
 	jwt, err := p.cfg.jwtConfig()
 	if err != nil {
 		return err
 	}
-	jwt.Store = &svid.EtcdJWTStore{Etcd: p.store.client, Cluster: cfg.Cluster}
+	jwt.Store = &svid.EtcdJWTStore{Etcd: p.store, Cluster: cfg.Cluster}
 	issuer, err := svid.NewIssuer(svid.Config{
 		JWT:         jwt,
 		TrustDomain: cmp.Or(p.cfg.WorkloadIdentity.TrustDomain, svid.TrustDomain(cfg.Cluster, cfg.Mesh)),
@@ -122,7 +126,7 @@ func (p *workloadIdentityPart) setupIssuer(cfg *workloads.Config, r *runner) err
 
 func (p *workloadIdentityPart) peerStores() map[string]kvstore.Store {
 	stores := map[string]kvstore.Store{}
-	for _, c := range p.store.channels.OfPeers() {
+	for _, c := range p.channels.OfPeers() {
 		stores[c.Cluster] = c.Store
 	}
 	return stores

@@ -6,7 +6,9 @@ import (
 
 	"causeway/agent/internal/proxy"
 	"causeway/agent/internal/wallclock"
+	"causeway/clustermesh/peering"
 	"causeway/clustermesh/table"
+	"causeway/identity/pki"
 )
 
 // xdsListenerPart opens the xDS port, so that a conflict stops the agent before it
@@ -32,15 +34,16 @@ func (p *xdsListenerPart) Close() error {
 // xdsPart serves xDS to Envoy and proxyless gRPC clients.
 type xdsPart struct {
 	noClose
-	cfg         Config
-	clock       wallclock.Clock
-	tables      *table.Tables
-	xdsListener *xdsListenerPart
-	peering     *peeringPart
+	cfg          Config
+	clock        wallclock.Clock
+	tables       *table.Tables
+	xdsListener  net.Listener
+	peering      *peering.Service
+	serverSigner pki.Signer
 }
 
 func (p *xdsPart) Start(_ context.Context, r *runner) error {
-	if p.xdsListener.listener != nil {
+	if p.xdsListener != nil {
 		r.Go(p.serve)
 	}
 	return nil
@@ -48,9 +51,9 @@ func (p *xdsPart) Start(_ context.Context, r *runner) error {
 
 func (p *xdsPart) serve(ctx context.Context) error {
 	xds := &proxy.XDS{
-		Tables: p.tables, Cluster: p.cfg.Cluster.Name, Authority: p.peering.service.Authority,
-		Sign:  p.peering.serverSigner(),
+		Tables: p.tables, Cluster: p.cfg.Cluster.Name, Authority: p.peering.Authority,
+		Sign:  p.serverSigner,
 		Hosts: proxy.XDSHosts(p.cfg.Node.Address, p.cfg.XDS.Listen), Now: p.clock.Now,
 	}
-	return xds.Run(ctx, p.xdsListener.listener)
+	return xds.Run(ctx, p.xdsListener)
 }
