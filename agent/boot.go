@@ -246,9 +246,9 @@ func (c *Config) newGate(cluster *boot.Boot, log *slog.Logger) *gate.Gate {
 	})
 }
 
-// StandIn serves the chained CNI plugin for an agent that has failed, until ctx
+// ServeFallback serves the chained CNI plugin for an agent that has failed, until ctx
 // is done, so that only the pods that need the agent wait. cfg may be invalid.
-func StandIn(ctx context.Context, cfg Config, failure error, log *slog.Logger) error {
+func ServeFallback(ctx context.Context, cfg Config, failure error, log *slog.Logger) error {
 	if !cfg.Cluster.Chained || !cfg.Kubernetes.Enabled() || cfg.Cluster.Name == "" {
 		return errors.New("the configuration is not that of a chained Kubernetes cluster")
 	}

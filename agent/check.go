@@ -17,6 +17,7 @@ import (
 	"causeway/clustermesh/peering"
 	"causeway/identity"
 	"causeway/internal/clusterlabels"
+	"causeway/internal/iprange"
 	"causeway/internal/validate"
 	"causeway/lb"
 	"causeway/observe/api"
@@ -232,7 +233,7 @@ func (c *Config) checkPodCIDRs() error {
 		return fmt.Errorf("node.podCIDRs: %d CIDRs, want one, or one IPv4 and one IPv6", len(c.Node.PodCIDRs))
 	}
 	for i, p := range c.Node.PodCIDRs {
-		if !withinAny(c.Cluster.PodCIDRs, p) {
+		if !iprange.AnyContains(c.Cluster.PodCIDRs, p) {
 			return fmt.Errorf("node.podCIDRs %s: want a CIDR within cluster.podCIDRs %v", p, c.Cluster.PodCIDRs)
 		}
 		if p != p.Masked() {
@@ -321,15 +322,6 @@ func (k KVStoreConfig) check() error {
 		return fmt.Errorf("endpoints are missing, want at least one like https://192.0.2.1:2379")
 	}
 	return nil
-}
-
-func withinAny(ranges []netip.Prefix, p netip.Prefix) bool {
-	for _, r := range ranges {
-		if p.IsValid() && r.Contains(p.Addr()) && r.Bits() <= p.Bits() {
-			return true
-		}
-	}
-	return false
 }
 
 // CheckFiles checks that the configured etcd CA, certificate and key files are

@@ -62,7 +62,7 @@ func (p *exportPart) Start(_ context.Context, r *runner) error {
 	p.settledChanged = [2]chan struct{}{make(chan struct{}, 1), make(chan struct{}, 1)}
 	r.reconcilers.OnPrune(func() {
 		for _, c := range p.settledChanged {
-			wakeUp(c)
+			wait.Notify(c)
 		}
 	})
 	synced := make(chan struct{})

@@ -116,7 +116,7 @@ func (p *flowsPart) newFanout(store *flow.Store) *fanout.Mesh {
 		RTT:       func(peer string) time.Duration { return p.transport.get().RTT(peer) },
 		Transport: func() fanout.Transport { return p.transport.get() },
 
-		History:     p.history.Testimony,
+		History:     p.history.NodeEvents,
 		Unreachable: p.unreachable,
 	})
 }

@@ -31,6 +31,7 @@ import (
 	"causeway/internal/codec"
 	"causeway/internal/problem"
 	"causeway/internal/scope"
+	"causeway/internal/wait"
 	"causeway/kvstore"
 	"causeway/kvstore/etcd"
 	"causeway/lb"
@@ -87,7 +88,7 @@ func (p *gossipPart) Start(_ context.Context, r *runner) (err error) {
 		Echo: p.echo.Send, LinkDown: p.linkDown,
 		Deliver: p.deliver, Settled: p.settled, Known: p.known, Changed: p.liveness.SetGossip,
 		OwnView: p.liveness.Row, Shows: p.shows,
-		RingChanged: func(gossip.Ring) { wakeUp(p.ringChanged) }, Dialer: etcd.NewDialer(),
+		RingChanged: func(gossip.Ring) { wait.Notify(p.ringChanged) }, Dialer: etcd.NewDialer(),
 		Refused: p.refusals.AddMessage, Log: p.log.With("from", "gossip"),
 	})
 	if err != nil {

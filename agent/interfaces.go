@@ -9,6 +9,7 @@ import (
 	gatewaypath "causeway/agent/internal/gateway/path"
 	"causeway/agent/internal/services"
 	"causeway/datapath"
+	"causeway/internal/wait"
 )
 
 const (
@@ -84,7 +85,7 @@ func (p *interfacesPart) attach() bool {
 // watch signals changed whenever links or addresses may have changed.
 func (p *interfacesPart) watch(ctx context.Context, changed chan struct{}) {
 	for ctx.Err() == nil {
-		if err := datapath.WatchLinks(ctx, func() { wakeUp(changed) }); err != nil {
+		if err := datapath.WatchLinks(ctx, func() { wait.Notify(changed) }); err != nil {
 			p.log.Warn("cannot watch for new interfaces and addresses; polling instead", "error", err)
 		}
 		select {

@@ -131,14 +131,6 @@ func infallible(run func(ctx context.Context)) task {
 	}
 }
 
-// wakeUp signals the channel without blocking.
-func wakeUp(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
-}
-
 // awaitClosed waits until c is closed. It returns false if ctx is done first.
 func awaitClosed(ctx context.Context, c <-chan struct{}) bool {
 	select {

@@ -97,7 +97,8 @@ func (p *policiesPart) config(ctx context.Context) (_ policies.Config, err error
 	}
 	cfg.EncryptInCluster = func(needed bool) { p.encryptInCluster(ctx, forAuthentication, needed) }
 	if source := p.kubernetes; source != nil {
-		cfg.OptionalMarker, cfg.NoTransit = api.OptionalMarker(c.Socket), p.noTransit
+		cfg.OptionalMarker = api.OptionalMarker(c.Socket)
+		cfg.NoTransit = p.noTransit
 		cfg.RunningPods = source.RunningPods
 		cfg.Kubernetes, err = source.Policies()
 		if err == nil && c.Cluster.Chained {

@@ -8,6 +8,7 @@ import (
 	"causeway/agent/internal/services"
 	"causeway/agent/internal/tunnels"
 	"causeway/clustermesh"
+	"causeway/internal/wait"
 	"causeway/k8s/watch"
 	"causeway/tunnel/transit"
 )
@@ -70,7 +71,7 @@ func (p *prunePart) afterDerived(ctx context.Context, c *peers.Channel, done fun
 		})
 	}
 	if c.Local {
-		p.own.After(ctx, func() { wakeUp(p.entriesComplete) })
+		p.own.After(ctx, func() { wait.Notify(p.entriesComplete) })
 	}
 	if !c.Local || p.kubernetes == nil {
 		derive()

@@ -18,6 +18,7 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/datapath"
 	"causeway/identity"
+	"causeway/internal/wait"
 	"causeway/kvstore"
 	"causeway/lb"
 	"causeway/tunnel/host"
@@ -60,7 +61,7 @@ func (p *reconcilersPart) Start(_ context.Context, r *runner) error {
 	}, d.Targets())
 	addReconciler(p, r, "publications", t.Publications, &clustermesh.Publisher{
 		Store: p.store, Node: p.node, Assigned: p.idAssigned,
-		NumberTaken: func() { wakeUp(p.numberTaken) },
+		NumberTaken: func() { wait.Notify(p.numberTaken) },
 	}, nil)
 	return nil
 }

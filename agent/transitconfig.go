@@ -87,7 +87,7 @@ func (p *transitConfigPart) run(ctx context.Context) error {
 			p.log.Error("failed to configure transit; will retry", "error", err)
 			refresh = time.Second
 		}
-		wakeUp(p.transitConfigured)
+		wait.Notify(p.transitConfigured)
 		// In a large cluster that keeps changing, this takes a tenth of a CPU at
 		// most.
 		pause := time.After(min(max(transitMinInterval, 10*time.Since(start)), 500*time.Millisecond))

@@ -48,7 +48,7 @@ type Config struct {
 	// Kubernetes, where RBAC decides that.
 	API func() http.Handler
 	// History returns this node's events of the last period, or all if that is 0. It may be nil.
-	History func(period time.Duration) history.Testimony
+	History func(period time.Duration) history.NodeEvents
 	// Unreachable reports whether a peer is known not to respond. It may be nil.
 	Unreachable func(peer string) bool
 }

@@ -59,9 +59,9 @@ func (m *Mesh) History(ctx context.Context, q api.HistoryQuery) (*api.History, e
 	return all, ctx.Err()
 }
 
-func (m *Mesh) ownTestimony(period time.Duration) history.Testimony {
+func (m *Mesh) ownEvents(period time.Duration) history.NodeEvents {
 	if m.cfg.History == nil {
-		return history.Testimony{Node: m.cfg.Self.Node}
+		return history.NodeEvents{Node: m.cfg.Self.Node}
 	}
 	return m.cfg.History(period)
 }
@@ -78,12 +78,12 @@ func (m *Mesh) clusterHistory(ctx context.Context, scope flow.Scope, period time
 
 	ctx, cancel := context.WithTimeout(ctx, nodeHistoryTimeout)
 	defer cancel()
-	testimonies := make([]history.Testimony, len(nodes))
+	ofNodes := make([]history.NodeEvents, len(nodes))
 	failures := make([]error, len(nodes))
 	var wg sync.WaitGroup
 	for i, n := range nodes {
 		req := request{Operation: readHistory, Window: period, OnlyProxy: i >= witnesses}
-		wg.Go(func() { testimonies[i], failures[i] = m.nodeTestimony(ctx, n, req) })
+		wg.Go(func() { ofNodes[i], failures[i] = m.eventsOfNode(ctx, n, req) })
 	}
 	wg.Wait()
 
@@ -92,12 +92,12 @@ func (m *Mesh) clusterHistory(ctx context.Context, scope flow.Scope, period time
 			h.Missing = append(h.Missing, flow.NodeState{Node: m.cfg.Self.Cluster + "/" + nodes[i].Name, Error: err.Error()})
 		}
 	}
-	h.Events = history.Merge(append(testimonies, m.ownTestimony(period)), time.Now())
+	h.Events = history.Merge(append(ofNodes, m.ownEvents(period)), time.Now())
 	return h
 }
 
-func (m *Mesh) nodeTestimony(ctx context.Context, n Node, req request) (history.Testimony, error) {
-	t := history.Testimony{Node: n.Name}
+func (m *Mesh) eventsOfNode(ctx context.Context, n Node, req request) (history.NodeEvents, error) {
+	t := history.NodeEvents{Node: n.Name}
 	err := m.nodeQuery(n)(ctx, req, func(msg message) error {
 		switch {
 		case len(t.Events) > history.MaxEvents:
@@ -154,7 +154,7 @@ func (m *Mesh) respondWithHistory(ctx context.Context, peer string, req request,
 	var events []api.Event
 	var states []flow.NodeState
 	if peer == "" {
-		own := m.ownTestimony(req.Window)
+		own := m.ownEvents(req.Window)
 		events = slices.DeleteFunc(own.Events, func(e api.Event) bool { return req.OnlyProxy && !e.ByProxy })
 		if !req.OnlyProxy {
 			states = []flow.NodeState{{Node: m.cfg.Self.String(), Complete: own.Complete}}

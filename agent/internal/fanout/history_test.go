@@ -16,8 +16,8 @@ import (
 func remembering(events ...api.Event) func(*Config, *peering.Config) {
 	return func(cfg *Config, _ *peering.Config) {
 		cfg.Store = nil // The history does not need flows.
-		cfg.History = func(time.Duration) history.Testimony {
-			return history.Testimony{Node: cfg.Self.Node, Events: slices.Clone(events), Complete: time.Now()}
+		cfg.History = func(time.Duration) history.NodeEvents {
+			return history.NodeEvents{Node: cfg.Self.Node, Events: slices.Clone(events), Complete: time.Now()}
 		}
 	}
 }

@@ -227,13 +227,13 @@ func (r *Recorder) PeerReturned(peer string) time.Time {
 	return s.Current.At
 }
 
-// Testimony returns this node's events of the last period, or all if that is 0.
-func (r *Recorder) Testimony(period time.Duration) Testimony {
+// NodeEvents returns this node's events of the last period, or all if that is 0.
+func (r *Recorder) NodeEvents(period time.Duration) NodeEvents {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	var since time.Time
 	if period > 0 {
 		since = r.cfg.Now().Add(-period)
 	}
-	return Testimony{Node: r.cfg.Self.Node, Events: r.journal.since(since), Complete: r.journal.complete}
+	return NodeEvents{Node: r.cfg.Self.Node, Events: r.journal.since(since), Complete: r.journal.complete}
 }

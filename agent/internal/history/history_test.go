@@ -147,7 +147,7 @@ func (a *agent) want(messages ...string) {
 	a.t.Helper()
 	time.Sleep(time.Minute)
 	var got []string
-	for _, e := range a.Testimony(0).Events[a.read:] {
+	for _, e := range a.NodeEvents(0).Events[a.read:] {
 		got = append(got, lateSecond.ReplaceAllString(e.Describe(), "m0s"))
 	}
 	a.read += len(got)
@@ -418,12 +418,12 @@ func TestHundredNodesDoNotFloodKubernetes(t *testing.T) {
 			}
 			time.Sleep(quietTime + time.Minute)
 
-			var testimonies []Testimony
+			var ofNodes []NodeEvents
 			for _, a := range agents[:5] {
-				testimonies = append(testimonies, a.Testimony(0))
+				ofNodes = append(ofNodes, a.NodeEvents(0))
 			}
 			var kinds []string
-			for _, e := range Merge(testimonies, time.Now()) {
+			for _, e := range Merge(ofNodes, time.Now()) {
 				kinds = append(kinds, string(e.Kind))
 			}
 			b.wantAnnounced(strings.Join(kinds, " "))

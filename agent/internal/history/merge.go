@@ -11,8 +11,8 @@ import (
 // sameWithin is how far apart two nodes may date one change. It covers their clocks.
 const sameWithin = 30 * time.Second
 
-// Testimony is one node's events.
-type Testimony struct {
+// NodeEvents is one node's events.
+type NodeEvents struct {
 	Node   string
 	Events []api.Event
 	// Complete is the time since which Events lacks nothing that the node saw. It is zero if
@@ -20,25 +20,25 @@ type Testimony struct {
 	Complete time.Time
 }
 
-// sighting is an event, and the nodes that saw it.
-type sighting struct {
+// mergedEvent is an event, and the nodes that saw it.
+type mergedEvent struct {
 	event api.Event
 	nodes []string
 }
 
-// Merge combines the testimonies of one cluster's nodes, so that each change appears once,
+// Merge combines the events of one cluster's nodes, so that each change appears once,
 // at the earliest time. It returns at most MaxEvents, oldest first.
-func Merge(all []Testimony, now time.Time) []api.Event {
-	var reports []sighting
+func Merge(all []NodeEvents, now time.Time) []api.Event {
+	var reports []mergedEvent
 	for _, t := range all {
 		for _, e := range t.Events {
-			reports = append(reports, sighting{e, []string{t.Node}})
+			reports = append(reports, mergedEvent{e, []string{t.Node}})
 		}
 	}
-	slices.SortStableFunc(reports, func(a, b sighting) int { return a.event.At.Compare(b.event.At) })
+	slices.SortStableFunc(reports, func(a, b mergedEvent) int { return a.event.At.Compare(b.event.At) })
 
-	var merged []*sighting
-	bySubject := map[key][]*sighting{}
+	var merged []*mergedEvent
+	bySubject := map[key][]*mergedEvent{}
 	for i := range reports {
 		report := &reports[i]
 		k := keyOf(reports[i].event)
@@ -72,14 +72,14 @@ func keyOf(e api.Event) key {
 	return k
 }
 
-// findSame returns the earlier sighting of a subject that a report repeats, or nil.
-func findSame(earlier []*sighting, report *sighting) *sighting {
+// findSame returns the earlier event of a subject that a report repeats, or nil.
+func findSame(earlier []*mergedEvent, report *mergedEvent) *mergedEvent {
 	e := report.event
-	repeats := func(s *sighting) bool {
+	repeats := func(s *mergedEvent) bool {
 		return s.event.Kind == e.Kind && slices.Equal(s.event.To, e.To) && !slices.Contains(s.nodes, report.nodes[0])
 	}
 
-	// The first match pairs up the nodes' sightings of a subject that changes often.
+	// The first match pairs up the nodes' reports of a subject that changes often.
 	recent := len(earlier)
 	for recent > 0 && e.At.Sub(earlier[recent-1].event.At) <= sameWithin {
 		recent--
@@ -99,10 +99,10 @@ func findSame(earlier []*sighting, report *sighting) *sighting {
 
 // missedByOthers reports whether a node that was running did not see the change. Then the
 // fault may be with the one that did.
-func missedByOthers(all []Testimony, s *sighting) bool {
+func missedByOthers(all []NodeEvents, s *mergedEvent) bool {
 	// An agent that had only just started was not yet recording.
 	started := s.event.At.Add(-sameWithin)
-	return !s.event.Late && !s.event.ByProxy && slices.ContainsFunc(all, func(t Testimony) bool {
+	return !s.event.Late && !s.event.ByProxy && slices.ContainsFunc(all, func(t NodeEvents) bool {
 		return t.Node != s.nodes[0] && !t.Complete.IsZero() && t.Complete.Before(started)
 	})
 }

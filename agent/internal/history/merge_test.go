@@ -38,7 +38,7 @@ func TestMerge(t *testing.T) {
 	} {
 		running := start.Add(-time.Hour)
 		var got []string
-		for _, e := range Merge([]Testimony{{"a", test.a, running}, {"b", test.b, running}}, start.Add(time.Hour)) {
+		for _, e := range Merge([]NodeEvents{{"a", test.a, running}, {"b", test.b, running}}, start.Add(time.Hour)) {
 			got = append(got, fmt.Sprint(e.At.Sub(start), " ", e.Describe()))
 		}
 		if !slices.Equal(got, test.want) {

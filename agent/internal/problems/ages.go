@@ -18,17 +18,17 @@ const maxGap = 90 * time.Second
 type ages[State comparable] struct {
 	mu     sync.Mutex
 	asked  time.Time
-	states map[State]sighting
+	states map[State]firstSeen
 }
 
-// sighting is when a state was first reported. It began up to gap earlier.
-type sighting struct {
+// firstSeen is when a state was first reported. It began up to gap earlier.
+type firstSeen struct {
 	at  time.Time
 	gap time.Duration
 }
 
 // since returns the zero time until the age is right to within a quarter.
-func (s sighting) since(now time.Time) time.Time {
+func (s firstSeen) since(now time.Time) time.Time {
 	if s.at.IsZero() || now.Sub(s.at) < 3*s.gap {
 		return time.Time{}
 	}
@@ -43,14 +43,14 @@ func (a *ages[State]) update(states []State) []time.Time {
 	gap := now.Sub(a.asked)
 
 	since := make([]time.Time, len(states))
-	next := make(map[State]sighting, len(states))
+	next := make(map[State]firstSeen, len(states))
 	for i, state := range states {
 		first, known := a.states[state]
 		switch {
 		case gap > maxGap: // It may have ended and begun again.
-			first = sighting{}
+			first = firstSeen{}
 		case !known:
-			first = sighting{at: now, gap: gap}
+			first = firstSeen{at: now, gap: gap}
 		}
 		since[i] = first.since(now)
 		next[state] = first

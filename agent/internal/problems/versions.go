@@ -2,12 +2,12 @@ package problems
 
 import (
 	"fmt"
-	"strings"
 
 	"github.com/cilium/statedb"
 
 	"causeway/clustermesh/table"
 	"causeway/identity"
+	"causeway/internal/phrase"
 	"causeway/internal/problem"
 	"causeway/internal/version"
 )
@@ -34,10 +34,7 @@ func unsupportedNodes(txn statedb.ReadTxn, t *table.Tables) (problems problem.Li
 	}
 
 	for g, nodes := range groups {
-		names := strings.Join(nodes[:min(len(nodes), maxNamedNodes)], ", ")
-		if more := len(nodes) - maxNamedNodes; more > 0 {
-			names += fmt.Sprintf(" and %d more", more)
-		}
+		names := phrase.Some(nodes, maxNamedNodes)
 		err := version.Check(fmt.Sprintf("cluster %s (%s)", g.cluster, names), g.version)
 		problems = append(problems, problem.New(problem.Unsupported,
 			"%v; until then, policies, access controls, boundaries and scopes may not be enforced there", err).

@@ -109,7 +109,7 @@ func (p *agentProcess) run(ctx context.Context) error {
 		}
 		log.Error("the agent has failed; will retry, and meanwhile start the pods that do not need it", "error", err)
 		standing, cancel := context.WithTimeout(ctx, pauses.NextBackOff())
-		failed := agent.StandIn(standing, cfg, err, log)
+		failed := agent.ServeFallback(standing, cfg, err, log)
 		cancel()
 		if failed != nil {
 			return errors.Join(err, failed)
