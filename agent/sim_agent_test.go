@@ -384,7 +384,8 @@ func (a *simAgent) startAPI(r *runner, declarer serviceapi.Declarer) error {
 	})
 	r.Go(func(ctx context.Context) error {
 		close(a.started)
-		return server.New(server.Config{Node: self, Tables: a.tables, Problems: &r.problems, Sections: &r.api}).Serve(ctx, listener)
+		cfg := server.Config{Node: self, Tables: a.tables, Problems: &r.problems, Sections: &r.api}
+		return server.New(cfg).Serve(ctx, listener)
 	})
 	return nil
 }
