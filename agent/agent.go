@@ -1,4 +1,4 @@
-// Package agent implements the node agent as a list of parts, one per feature.
+// Package agent implements the node agent as parts, one per feature.
 // wiring.go starts them in order, and parts.go runs their tasks. A part is in the
 // file of its feature, and connects a package to the configuration, the tables and
 // what earlier parts have built. Logic that needs no other part belongs in a

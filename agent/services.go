@@ -5,6 +5,8 @@ import (
 	"log/slog"
 	"net"
 
+	"github.com/cilium/statedb"
+
 	"causeway/agent/internal/external"
 	gatewayrows "causeway/agent/internal/gateway/rows"
 	"causeway/agent/internal/peers"
@@ -167,6 +169,9 @@ func (p *serviceAPIPart) Start(_ context.Context, r *runner) error {
 		Tables: p.tables, Node: p.node, Declarer: p.declarer, L7: p.proxyView, Paths: p.paths,
 		Peers: p.peers.List, LacksMaglev: p.bpf.Frontends().LacksMaglev,
 		Unexportable: p.external.Explain,
+		MistakeFinder: func(read statedb.ReadTxn) func([]lb.Service) []lb.Mistake {
+			return services.MistakeFinder(p.tables, read, p.node.NodeName())
+		},
 	}
 	if exporter := p.exporter; exporter != nil {
 		serviceAPI.Unexportable = exporter.Unexportable

@@ -4,7 +4,6 @@ import (
 	"github.com/cilium/statedb"
 
 	"causeway/agent/internal/mismatch"
-	"causeway/agent/internal/services"
 	"causeway/lb"
 	"causeway/observe/api"
 )
@@ -29,7 +28,11 @@ func (s *API) addMismatches(txn statedb.ReadTxn, all []api.Service) {
 
 // addMistakes sets the mistakes in the Services' annotations.
 func (s *API) addMistakes(txn statedb.ReadTxn, all []api.Service) {
-	find := services.MistakeFinder(s.Tables, txn, s.Node.NodeName())
+	if s.MistakeFinder == nil {
+		return
+	}
+
+	find := s.MistakeFinder(txn)
 	for i := range all {
 		all[i].Mistakes = find(all[i].Declared)
 	}

@@ -30,6 +30,8 @@ type API struct {
 	LacksMaglev func(lb.PortKey) bool
 	// Unexportable returns why other clusters cannot use a backend of a Service. It may be nil.
 	Unexportable func(statedb.ReadTxn, lb.Name) error
+	// MistakeFinder returns a function that checks a Service's annotations. It may be nil.
+	MistakeFinder func(statedb.ReadTxn) func([]lb.Service) []lb.Mistake
 	// ImportProblems returns those with the ID problem.Import. It is nil without Kubernetes.
 	ImportProblems func() problem.List
 }

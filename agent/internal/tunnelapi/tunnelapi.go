@@ -7,12 +7,13 @@ import (
 	"net/http"
 	"slices"
 
+	"github.com/cilium/statedb"
+
 	"causeway/agent/internal/sections"
 	"causeway/clustermesh/table"
 	"causeway/datapath"
 	"causeway/identity"
 	"causeway/observe/api"
-	"github.com/cilium/statedb"
 )
 
 // API serves the tunnels of one node.
