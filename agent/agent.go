@@ -1,8 +1,8 @@
-// Package agent implements the node agent as a list of parts, one per feature.
-// wiring.go lists them in start order, and parts.go runs them. A part is in the
+// Package agent implements the node agent as parts, one per feature.
+// wiring.go starts them in order, and parts.go runs their tasks. A part is in the
 // file of its feature, and connects a package to the configuration, the tables and
-// earlier parts. Logic that needs no other part belongs in a package under
-// internal.
+// what earlier parts have built. Logic that needs no other part belongs in a
+// package under internal.
 //
 // Besides the parts, the package defines and checks the configuration (config.go,
 // load.go, check.go), and removes a stopped agent from its node (leave.go,
@@ -54,8 +54,7 @@ func Run(ctx context.Context, cfg Config, log *slog.Logger) error {
 }
 
 // runOnce runs the agent until ctx is done or a restart is needed, as when the
-// underlay changes. Nothing in memory is carried over to the next run, not even
-// the values that parts fill into cfg.
+// underlay changes. Nothing in memory is carried over to the next run.
 func runOnce(ctx context.Context, cfg Config, log *slog.Logger) error {
 	cfg.setDefaults()
 	if err := cfg.check(); err != nil {
@@ -69,7 +68,7 @@ func runOnce(ctx context.Context, cfg Config, log *slog.Logger) error {
 	if err != nil {
 		return err
 	}
-	return runParts(ctx, wire(&cfg, log, clock, tables))
+	return runParts(ctx, func(r *runner) { wire(r, cfg, log, clock, tables) })
 }
 
 // NewLogHandler returns a text handler that also retains the tail of the log for

@@ -39,10 +39,10 @@ const (
 // until the agent has started. In both modes it then removes the startup taint.
 type bootPart struct {
 	noClose
-	cfg      *Config
-	log      *slog.Logger
-	localAPI *localAPIPart
-	cilium   *ciliumPart
+	cfg    Config
+	log    *slog.Logger
+	socket net.Listener
+	cilium ciliumSetup
 
 	// cluster is nil without Kubernetes, and gate outside chained mode too.
 	cluster *boot.Boot
@@ -86,7 +86,7 @@ func (p *bootPart) Start(ctx context.Context, r *runner) (err error) {
 		return nil
 	}
 	// A second descriptor can be closed without closing the socket.
-	listener, err := duplicate(p.localAPI.listener)
+	listener, err := duplicate(p.socket)
 	if err != nil {
 		return fmt.Errorf("local API: %w", err)
 	}
@@ -210,7 +210,7 @@ func duplicate(listener net.Listener) (net.Listener, error) {
 func (c *Config) waitsFor() func() string {
 	ownCredential := c.nodeCredentials()
 	files := c.credentialFiles()
-	assigned := c.Cluster.ID == 0
+	assigned := c.Cluster.ConfiguredID == 0
 	idFile := filepath.Join(c.StateDir, clusterIDFile)
 	return func() string {
 		if ownCredential && !files.Exist() {
@@ -236,7 +236,7 @@ func (c *Config) newGate(cluster *boot.Boot, log *slog.Logger) *gate.Gate {
 	pins := c.BPFFS
 	return gate.New(gate.Config{
 		Cluster: cluster, Mode: c.Policy.mode(), Marker: api.OptionalMarker(c.Socket), Log: log,
-		Encrypts: encryptsPods(c),
+		Encrypts: c.encryptsPods(),
 		// The configuration of an agent that fails says nothing about the loaded
 		// datapath, but routeByAddress cannot be changed.
 		Exposed: func() bool {
@@ -246,9 +246,9 @@ func (c *Config) newGate(cluster *boot.Boot, log *slog.Logger) *gate.Gate {
 	})
 }
 
-// StandIn serves the chained CNI plugin for an agent that has failed, until ctx
+// ServeFallback serves the chained CNI plugin for an agent that has failed, until ctx
 // is done, so that only the pods that need the agent wait. cfg may be invalid.
-func StandIn(ctx context.Context, cfg Config, failure error, log *slog.Logger) error {
+func ServeFallback(ctx context.Context, cfg Config, failure error, log *slog.Logger) error {
 	if !cfg.Cluster.Chained || !cfg.Kubernetes.Enabled() || cfg.Cluster.Name == "" {
 		return errors.New("the configuration is not that of a chained Kubernetes cluster")
 	}

@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net"
@@ -16,6 +17,7 @@ import (
 	"causeway/clustermesh/peering"
 	"causeway/identity"
 	"causeway/internal/clusterlabels"
+	"causeway/internal/iprange"
 	"causeway/internal/validate"
 	"causeway/lb"
 	"causeway/observe/api"
@@ -24,10 +26,7 @@ import (
 
 // check validates the configuration before anything on the node is changed.
 func (c *Config) check() error {
-	info := c.info()
-	if info.ID == 0 {
-		info.ID = 1 // the real ID is determined later
-	}
+	info := c.info(cmp.Or(c.Cluster.ConfiguredID, 1)) // An ID that is not configured is determined later.
 	if err := identity.CheckCluster(info); err != nil {
 		return fmt.Errorf("cluster: %w", err)
 	}
@@ -234,7 +233,7 @@ func (c *Config) checkPodCIDRs() error {
 		return fmt.Errorf("node.podCIDRs: %d CIDRs, want one, or one IPv4 and one IPv6", len(c.Node.PodCIDRs))
 	}
 	for i, p := range c.Node.PodCIDRs {
-		if !withinAny(c.Cluster.PodCIDRs, p) {
+		if !iprange.AnyContains(c.Cluster.PodCIDRs, p) {
 			return fmt.Errorf("node.podCIDRs %s: want a CIDR within cluster.podCIDRs %v", p, c.Cluster.PodCIDRs)
 		}
 		if p != p.Masked() {
@@ -323,15 +322,6 @@ func (k KVStoreConfig) check() error {
 		return fmt.Errorf("endpoints are missing, want at least one like https://192.0.2.1:2379")
 	}
 	return nil
-}
-
-func withinAny(ranges []netip.Prefix, p netip.Prefix) bool {
-	for _, r := range ranges {
-		if p.IsValid() && r.Contains(p.Addr()) && r.Bits() <= p.Bits() {
-			return true
-		}
-	}
-	return false
 }
 
 // CheckFiles checks that the configured etcd CA, certificate and key files are

@@ -7,20 +7,23 @@ import (
 	"time"
 
 	"causeway/agent/internal/clusterdrain"
+	"causeway/agent/internal/peers"
+	"causeway/agent/internal/services"
 	"causeway/agent/internal/wallclock"
 	"causeway/clustermesh/table"
-	"causeway/internal/wait"
+	"causeway/kvstore"
 )
 
 // clusterDrainPart keeps the drain state of the whole cluster.
 type clusterDrainPart struct {
 	noClose
-	cfg      *Config
+	cfg      Config
 	log      *slog.Logger
 	clock    wallclock.Clock
 	tables   *table.Tables
-	store    *storePart
-	services *servicesPart
+	store    kvstore.Store
+	channels *peers.Channels
+	balancer *services.Deriver
 
 	drainer *clusterdrain.Drainer
 }
@@ -28,14 +31,14 @@ type clusterDrainPart struct {
 // Start restores the state before any target is derived.
 func (p *clusterDrainPart) Start(ctx context.Context, r *runner) error {
 	p.drainer = &clusterdrain.Drainer{
-		Cluster: p.cfg.Cluster.Name, Tables: p.tables, Store: p.store.etcd,
+		Cluster: p.cfg.Cluster.Name, Tables: p.tables, Store: p.store,
 		File: filepath.Join(p.cfg.StateDir, "cluster-drain.json"),
 		Now:  p.clock.Now, Log: p.log,
 	}
 
 	// Drained clusters serve as a last resort only once the other clusters'
 	// backends are known.
-	release := p.services.balancer.HoldDrained()
+	release := p.balancer.HoldDrained()
 	r.Go(p.drainer.Run, func(ctx context.Context) error {
 		defer release()
 		p.awaitBackends(ctx)
@@ -44,25 +47,21 @@ func (p *clusterDrainPart) Start(ctx context.Context, r *runner) error {
 	return p.drainer.Restore()
 }
 
-// awaitBackends waits up to peersGrace for the backends of all clusters.
+// awaitBackends waits up to peers.PeersGrace for the backends of all clusters.
 func (p *clusterDrainPart) awaitBackends(ctx context.Context) {
-	for started := time.Now(); !p.store.synced(true, started) && time.Since(started) < peersGrace; {
-		if !wait.Sleep(ctx, 100*time.Millisecond) {
-			return
-		}
-	}
+	ctx, cancel := context.WithTimeout(ctx, peers.PeersGrace)
+	defer cancel()
+	p.channels.AwaitUsable(ctx, time.Now())
 }
 
 // clusterDrainAPIPart serves "clustermesh drain --cluster", which reports on the peers.
 type clusterDrainAPIPart struct {
 	noClose
-	clusterDrain *clusterDrainPart
-	peers        *peersPart
+	drainer *clusterdrain.Drainer
+	peers   *peers.Peers
 }
 
 func (p *clusterDrainAPIPart) Start(_ context.Context, r *runner) error {
-	drainer := p.clusterDrain.drainer
-	drainer.Peers = p.peers.watches.List
-	r.api.AddRoutes(drainer.Handle)
+	r.api.AddRoutes(p.drainer.Routes(p.peers.List))
 	return nil
 }

@@ -50,7 +50,7 @@ func (c CompanionsConfig) check() error {
 // reports their restarts. Other parts supervise them.
 type companionsPart struct {
 	noClose
-	cfg *Config
+	cfg Config
 	log *slog.Logger
 
 	proxy, gateway, wireGuard, transit, dns, hostDNS *companion.Group
@@ -85,7 +85,7 @@ func (p *companionsPart) Start(_ context.Context, r *runner) error {
 		p.log.Info("the kernel does not enforce the limits of companions that lack a cgroup v2 controller",
 			"withoutMemory", noMemory, "withoutCPU", noCPU)
 	}
-	r.api.Companions = p.status
+	r.api.AddToStatus(func(s *api.Status) { s.Companions = p.status() })
 	r.problems.Register(p.problems)
 	return nil
 }

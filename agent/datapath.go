@@ -7,6 +7,9 @@ import (
 	"os"
 	"strings"
 
+	"causeway/agent/internal/kernelapi"
+	"causeway/agent/internal/peers"
+	"causeway/agent/internal/policies"
 	"causeway/agent/internal/problems"
 	"causeway/clustermesh/table"
 	"causeway/datapath"
@@ -22,19 +25,23 @@ import (
 // datapathPart creates the VXLAN device and loads the BPF programs, or adopts
 // existing ones.
 type datapathPart struct {
-	cfg        *Config
-	log        *slog.Logger
-	tables     *table.Tables
-	cilium     *ciliumPart
-	nodeNumber *nodeNumberPart
-	underlay   *underlayPart
+	cfg      Config
+	log      *slog.Logger
+	tables   *table.Tables
+	cilium   ciliumSetup
+	self     identity.Node
+	underlay underlayLink
 
+	// cgroup is the directory of the socket programs' cgroup.
+	cgroup string
 	vxlan  vxlan.Config
 	device vxlan.Device
 	bpf    *datapath.Datapath
 	// origin and blackholes are all that the control plane needs of bpf.
 	origin     datapath.Origin
 	blackholes blackholeRoutes
+	// noTransit is true if the datapath keeps unattached pods out of the tunnel.
+	noTransit bool
 	// reached is nil in a simulation.
 	reached *underlay.Reached
 }
@@ -51,30 +58,28 @@ func (p *datapathPart) Start(_ context.Context, r *runner) (err error) {
 			return err
 		}
 	}
-	if p.cfg.Cgroup == "" {
-		if p.cfg.Cgroup, err = datapath.CgroupRoot(); err != nil {
+	p.cgroup = p.cfg.Cgroup
+	if p.cgroup == "" {
+		if p.cgroup, err = datapath.CgroupRoot(); err != nil {
 			return err
 		}
 	}
-	self := p.nodeNumber.self()
+	p.noTransit = p.cilium.primary || p.self.Numbered()
 	p.vxlan = vxlan.Config{
 		Name: p.cilium.vxlanName(), Port: p.cfg.Node.VXLANPort, MTU: p.underlay.mtu.Of(p.cfg.Encryption.Mode),
-		Address: p.cfg.Node.Address, Cluster: self.Cluster, IPv6: self.HasIPv6(), Guarded: p.cfg.Joined,
+		Address: p.cfg.Node.Address, Cluster: p.self.Cluster, IPv6: p.self.HasIPv6(), Guarded: p.cfg.Joined,
 	}
 	if p.device, err = vxlan.Ensure(p.vxlan); err != nil {
 		return err
 	}
-	if p.bpf, err = datapath.Load(p.config(self)); err != nil {
+	if p.bpf, err = datapath.Load(p.config(p.self)); err != nil {
 		return err
 	}
 	p.origin = p.bpf.Origin()
 	p.blackholes = p.bpf
 	p.reached = p.newReached()
 
-	r.api.Device = p.device.Name
-	r.api.Datapath = p.bpf
-	r.api.LacksMaglev = p.bpf.Frontends().LacksMaglev
-	r.api.MapUsage = func() []api.MapUsage { return p.mapUsage(r.reconcilers.Overflow()) }
+	r.api.AddToStatus(func(s *api.Status) { s.Maps = p.mapUsage(r.reconcilers.Overflow()) })
 	r.problems.Register(p.bpf.Problems, p.bpf.Frontends().MaglevShortage, p.bpf.UnservedL3Interfaces)
 	r.problems.RegisterSection(problems.Drops, p.countDrops)
 	r.Go(p.bpf.KeepFilters)
@@ -98,24 +103,18 @@ func (p *datapathPart) config(self identity.Node) datapath.Config {
 	}
 	memoryLimit, _ := memlimit.Read(os.DirFS("/"))
 	return datapath.Config{
-		PinDir: c.BPFFS, CgroupPath: c.Cgroup, ClusterID: c.Cluster.ID, Chained: c.Cluster.Chained, Log: p.log,
-		NodeAddress: c.Node.Address, NodeOther: c.Node.OtherAddress, UnderlayIndex: p.underlay.index,
+		PinDir: c.BPFFS, CgroupPath: p.cgroup, ClusterID: self.ClusterID, Chained: c.Cluster.Chained, Log: p.log,
+		NodeAddress: c.Node.Address, NodeOther: p.underlay.otherAddress, UnderlayIndex: p.underlay.index,
 		VXLANIndex: p.device.Index, VXLANPort: c.Node.VXLANPort, PodMTU: p.device.MTU,
 		PodSide: self.PodSide(), PodSideOther: podSideOther, Masquerade: masquerade, MemoryLimit: memoryLimit,
 		Tunnel:       [identity.TunnelSlots]netip.Addr{self.TunnelAddress(0), self.TunnelAddress(1)},
 		MeshTunnel:   [identity.TunnelSlots]netip.Addr{self.MeshTunnelAddress(0), self.MeshTunnelAddress(1)},
-		DisableFlows: !c.Flows.On(), Numbered: self.Numbered(), MapSizes: c.Maps.sizes(), NoTransit: p.noTransit(),
+		DisableFlows: !c.Flows.On(), Numbered: self.Numbered(), MapSizes: c.Maps.sizes(), NoTransit: p.noTransit,
 		Handover: c.Cluster.Standby, GuardedHost: c.Joined,
 		ChildCgroups: p.cilium.present(), BesideCilium: p.cilium.primary, CiliumHostIndex: p.cilium.hostIndex,
-		EncryptPods: encryptsPods(c), NativeRouting: c.Routing == api.RoutingHybrid,
+		EncryptPods: c.encryptsPods(), NativeRouting: c.Routing == api.RoutingHybrid,
 		JoinedHost: c.Joined, L3Interfaces: strings.Join(c.LoadBalancer.L3Interfaces, " "),
 	}
-}
-
-// noTransit reports whether the datapath keeps unattached pods out of the tunnel.
-func (p *datapathPart) noTransit() bool {
-	self := p.nodeNumber.self()
-	return p.cilium.primary || self.Numbered()
 }
 
 // countDrops adds the number of dropped packets to a status.
@@ -130,5 +129,25 @@ func (p *datapathPart) countDrops(s *api.Status) problem.List {
 	if err != nil {
 		return problem.List{problem.New(problem.Datapath, "cannot read the drop counters: %v", err)}
 	}
+	return nil
+}
+
+// kernelAPIPart serves the contents of the BPF maps, and the reasons for drops.
+type kernelAPIPart struct {
+	noClose
+	tables         *table.Tables
+	channels       *peers.Channels
+	bpf            *datapath.Datapath
+	device         vxlan.Device
+	conntrackDrops func() (host.ConntrackDrops, error)
+	policies       *policies.Policies
+}
+
+func (p *kernelAPIPart) Start(_ context.Context, r *runner) error {
+	kernelAPI := &kernelapi.API{
+		Tables: p.tables, Channels: p.channels, Datapath: p.bpf, Device: p.device.Name,
+		ConntrackDrops: p.conntrackDrops, PolicyDrops: p.policies.Drops,
+	}
+	kernelAPI.Register(&r.api)
 	return nil
 }

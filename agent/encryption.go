@@ -1,7 +1,6 @@
 package agent
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -10,74 +9,77 @@ import (
 	"slices"
 	"time"
 
+	"causeway/agent/internal/peers"
 	"causeway/agent/internal/problems"
+	"causeway/agent/internal/tunnelapi"
 	"causeway/agent/internal/tunnels"
-	"causeway/clustermesh/peering/records"
 	"causeway/clustermesh/table"
+	"causeway/datapath"
 	"causeway/identity"
 	"causeway/internal/problem"
+	"causeway/internal/wait"
 	"causeway/tunnel/transit"
 	"causeway/tunnel/wireguard"
 )
 
 // encryptionPart manages WireGuard, and derives the tunnel to each node.
 type encryptionPart struct {
-	cfg        *Config
-	log        *slog.Logger
-	tables     *table.Tables
-	store      *storePart
-	nodeNumber *nodeNumberPart
-	transit    *transitPart
-	underlay   *underlayPart
-	wireGuard  *wireGuardPart
-	datapath   *datapathPart
+	cfg       Config
+	log       *slog.Logger
+	tables    *table.Tables
+	channels  *peers.Channels
+	self      identity.Node
+	transit   *transit.Client
+	underlay  underlayLink
+	wireGuard *wireGuardPart
+	bpf       *datapath.Datapath
 
 	// publishKeys puts the WireGuard keys into this node's entry, which is first
 	// built from them.
 	publishKeys callback[func(context.Context, []identity.TunnelKey)]
-	// prove checks that an agent of a peer answers at an endpoint.
-	prove callback[func(context.Context, records.Peer, netip.AddrPort) error]
 
 	enc     *tunnels.Encryption
 	tunnels *tunnels.Deriver
 	// ports tracks the UDP ports that tunnels to other nodes use.
 	ports *tunnels.Ports
+	// proofs knows which IPs belong to peers' nodes. peeringPart runs it, because it
+	// asks their agents.
+	proofs *tunnels.Proofs
 }
 
 // Start opens WireGuard before any etcd is read, so that sessions exist before
 // their nodes are known. If this node does not require encryption, it still
 // adopts the devices of a previous run, because other nodes may require it.
 func (p *encryptionPart) Start(ctx context.Context, r *runner) error {
-	r.require(&p.publishKeys, &p.prove)
+	r.require(&p.publishKeys)
 
 	p.wireGuard.wait()
 	cfg, err := p.wireGuard.config()
 	if err != nil {
 		return err
 	}
-	cfg.OnDevice = p.datapath.bpf.AttachWireGuard
+	cfg.OnDevice = p.bpf.AttachWireGuard
 	cfg.RTT = func(cluster string) time.Duration { return tunnels.GossipRTT(p.tables, cluster) }
 	cfg.TransitEndpoint = func(node identity.NodeName, slot uint8) netip.AddrPort {
-		return p.transit.client.Endpoint(transit.Node(node), slot)
+		return p.transit.Endpoint(transit.Node(node), slot)
 	}
 	before, err := p.previousModes()
 	if err != nil {
 		return err
 	}
-	proofs, err := p.loadProofs()
-	if err != nil {
+	if p.proofs, err = p.loadProofs(); err != nil {
 		return err
 	}
 	every, _ := time.ParseDuration(p.cfg.Encryption.RotateEvery) // validated with the configuration
 	p.enc = tunnels.NewEncryption(tunnels.Config{
-		Tables: p.tables, Node: p.nodeNumber.self(), Mode: p.cfg.Encryption.Mode, MTU: p.underlay.mtu, Before: before,
-		Proofs: proofs, Every: every, Log: p.log,
+		Tables: p.tables, Node: p.self, Mode: p.cfg.Encryption.Mode, MTU: p.underlay.mtu, Before: before,
+		Proofs: p.proofs, Every: every, Log: p.log,
 		Open: func(ctx context.Context) (tunnels.WireGuard, error) {
 			wg, err := wireguard.Open(ctx, cfg)
 			if err != nil {
 				return nil, err // avoid a nil *WireGuard in an interface
 			}
-			if err := p.datapath.bpf.OfferCompactTCP(); err != nil {
+			if err := p.bpf.OfferCompactTCP(); err != nil {
 				p.log.Warn("encrypted TCP stays in VXLAN, which takes more CPU", "error", err)
 			}
 			return wg, nil
@@ -95,11 +97,13 @@ func (p *encryptionPart) Start(ctx context.Context, r *runner) error {
 		p.enc.Open(ctx)
 	}
 	p.tunnels = tunnels.New(p.tables, p.enc)
-	r.api.Encryption = p.enc
+
+	tunnelAPI := &tunnelapi.API{Tables: p.tables, Encryption: p.enc, Drops: p.bpf.Drops}
+	tunnelAPI.Register(&r.api)
 	r.problems.RegisterSection(problems.Encryption, p.enc.Section)
 	r.problems.Register(p.enc.StallWarnings)
 	r.problems.Register(func() problem.List { return tunnels.FIPSWarnings(tunnels.FIPSSetting, p.enc.Keys()) })
-	r.Go(p.tunnels.Run, proofs.Run)
+	r.Go(p.tunnels.Run)
 	return nil
 }
 
@@ -108,7 +112,7 @@ func (p *encryptionPart) Close() error { return p.enc.Close() }
 // previousModes returns the tunnel mode for each node, as left in the kernel by
 // the previous agent.
 func (p *encryptionPart) previousModes() (map[netip.Addr]identity.TunnelMode, error) {
-	entries, err := p.datapath.bpf.ListNodes()
+	entries, err := p.bpf.ListNodes()
 	if err != nil {
 		return nil, fmt.Errorf("read the routes to nodes: %w", err)
 	}
@@ -123,30 +127,21 @@ func (p *encryptionPart) previousModes() (map[netip.Addr]identity.TunnelMode, er
 
 // loadProofs returns what earlier agents knew about the IPs of peers' nodes.
 func (p *encryptionPart) loadProofs() (*tunnels.Proofs, error) {
-	inherited, err := p.datapath.bpf.EncryptedNodeIPs()
+	inherited, err := p.bpf.EncryptedNodeIPs()
 	if err != nil {
 		return nil, fmt.Errorf("read the routes to nodes: %w", err)
 	}
 	return tunnels.NewProofs(tunnels.ProofsConfig{
 		Tables: p.tables, Cluster: p.cfg.Cluster.Name, Path: filepath.Join(p.cfg.StateDir, tunnels.ProofsFile),
-		Inherited: inherited, Prove: p.proveAddress, Log: p.log,
-		IsSynced: func(id identity.ClusterID) bool { return p.store.channels.IsSynced(id) },
+		Inherited: inherited, Log: p.log,
+		IsSynced: p.channels.IsSynced,
 	})
-}
-
-func (p *encryptionPart) proveAddress(ctx context.Context, n identity.Node) error {
-	channel := p.store.channels.Get(n.Cluster)
-	if channel == nil {
-		return fmt.Errorf("cluster %s is not connected", n.Cluster)
-	}
-	endpoint := netip.AddrPortFrom(n.Address, cmp.Or(n.PeeringPort, p.cfg.Peering.Port))
-	return p.prove.get()(ctx, channel.Peer(), endpoint)
 }
 
 // keysArePublished reports whether the local etcd has synced and holds this
 // node's current keys.
 func (p *encryptionPart) keysArePublished() bool {
-	if !p.store.channels.IsSynced(p.cfg.Cluster.ID) {
+	if !wait.IsClosed(p.channels.OwnSynced()) {
 		return false
 	}
 	txn := p.tables.DB.ReadTxn()
@@ -162,10 +157,10 @@ func (p *encryptionPart) keysArePublished() bool {
 // only when it contacts them.
 type handshakesPart struct {
 	noClose
-	encryption *encryptionPart
+	encryption *tunnels.Encryption
 }
 
 func (p *handshakesPart) Start(_ context.Context, r *runner) error {
-	r.GoNow(p.encryption.enc.Run)
+	r.GoNow(p.encryption.Run)
 	return nil
 }

@@ -11,16 +11,20 @@ import (
 	"causeway/agent/internal/nodenet"
 	"causeway/agent/internal/pods"
 	"causeway/agent/internal/problems"
+	"causeway/agent/internal/sections"
 	"causeway/agent/internal/services"
+	"causeway/identity"
 	"causeway/tunnel/host"
+	"causeway/tunnel/vxlan"
 )
 
 // firewallPart manages the nftables rules for pods.
 type firewallPart struct {
-	cfg        *Config
-	log        *slog.Logger
-	nodeNumber *nodeNumberPart
-	datapath   *datapathPart
+	cfg    Config
+	log    *slog.Logger
+	cilium ciliumSetup
+	self   identity.Node
+	device vxlan.Device
 
 	rules *host.Firewall
 }
@@ -33,17 +37,16 @@ func (p *firewallPart) Start(_ context.Context, r *runner) (err error) {
 	if !p.cfg.Cluster.Chained {
 		cfg.PodLinks, cfg.PodCIDRs, cfg.Exclude = pods.LinkPrefix, p.cfg.Node.PodCIDRs, p.cfg.unmasqueraded()
 	} else {
-		self := p.nodeNumber.self()
 		cfg.Chained = &host.ChainedRules{
-			Node: self.Address, Ports: append(slices.Clone(p.cfg.Encryption.Ports), p.cfg.Gossip.Port,
-				p.cfg.Gossip.MeshPort), Numbered: self.Numbered(),
-			Tunnel: p.datapath.device.Name, PodSides: self.PodSides(), Shadows: shadowCIDRs(p.cfg.Cluster.ServiceCIDRs),
+			Node: p.self.Address, Ports: append(slices.Clone(p.cilium.wireGuardPorts), p.cfg.Gossip.Port,
+				p.cfg.Gossip.MeshPort), Numbered: p.self.Numbered(),
+			Tunnel: p.device.Name, PodSides: p.self.PodSides(), Shadows: shadowCIDRs(p.cfg.Cluster.ServiceCIDRs),
 		}
-		if cfg.Chained.ENIMark, err = host.PrimaryENIMark(self.Address); err != nil {
+		if cfg.Chained.ENIMark, err = host.PrimaryENIMark(p.self.Address); err != nil {
 			return err
 		}
 	}
-	cfg.PeerClients = &host.PeerClientRules{Node: p.cfg.Node.Address, Tunnel: p.datapath.device.Name}
+	cfg.PeerClients = &host.PeerClientRules{Node: p.cfg.Node.Address, Tunnel: p.device.Name}
 	if p.rules, err = host.NewFirewall(cfg); err != nil {
 		return err
 	}
@@ -51,12 +54,17 @@ func (p *firewallPart) Start(_ context.Context, r *runner) (err error) {
 		p.log.Error("failed to update the firewall; pods may not reach addresses outside the mesh", "error", err)
 	}
 
-	r.api.DescribeNetwork = nodenet.Describer{CNIConfDir: p.cfg.CNIConfDir}.Describe
+	r.api.AddToBundle(p.describeNetwork)
 	r.problems.RegisterAt(problems.Network, p.rules.Problems)
 	return nil
 }
 
 func (p *firewallPart) Close() error { return p.rules.Close() }
+
+func (p *firewallPart) describeNetwork(ctx context.Context, b *sections.Bundle) {
+	add := func(name string, data []byte, err error) { b.Add("network/"+name, data, err) }
+	nodenet.Describer{CNIConfDir: p.cfg.CNIConfDir}.Describe(ctx, add)
+}
 
 // shadowCIDRs leaves out one that has the cluster's own Services, which kube-proxy must translate.
 func shadowCIDRs(serviceCIDRs []netip.Prefix) []netip.Prefix {

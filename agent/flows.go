@@ -1,8 +1,10 @@
 package agent
 
 import (
+	"bytes"
 	"cmp"
 	"context"
+	"encoding/json"
 	"fmt"
 	"net/http"
 	"net/netip"
@@ -10,11 +12,17 @@ import (
 
 	"causeway/agent/internal/fanout"
 	"causeway/agent/internal/history"
+	"causeway/agent/internal/peers"
+	"causeway/agent/internal/sections"
+	"causeway/agent/internal/server"
+	"causeway/clustermesh"
 	"causeway/clustermesh/peering/records"
 	"causeway/clustermesh/table"
 	"causeway/identity"
 	"causeway/internal/scope"
 	"causeway/internal/version"
+	"causeway/lb/outcome"
+	"causeway/observe/api"
 	"causeway/observe/flow"
 )
 
@@ -39,16 +47,16 @@ func (f FlowsConfig) check() error {
 // flowsPart buffers this node's flow records, and queries those of other nodes.
 type flowsPart struct {
 	noClose
-	cfg      *Config
+	cfg      Config
 	tables   *table.Tables
-	localAPI *localAPIPart
-	store    *storePart
-	node     *nodePart
+	channels *peers.Channels
+	node     identity.Node
+	claims   *clustermesh.Claims
+	server   *server.Server
+	history  *history.Recorder
 
 	// transport reaches other agents, through the service that also delivers their queries.
 	transport callback[flowTransport]
-	// testimony returns this node's events of a period, for other agents.
-	testimony callback[func(time.Duration) history.Testimony]
 
 	// buffer is nil if flows are off.
 	buffer *flow.Store
@@ -65,7 +73,7 @@ type flowTransport interface {
 }
 
 func (p *flowsPart) Start(_ context.Context, r *runner) error {
-	r.require(&p.transport, &p.testimony)
+	r.require(&p.transport)
 
 	name := p.cfg.Cluster.Name + "/" + p.cfg.Node.Name
 	if p.cfg.Flows.On() {
@@ -77,7 +85,9 @@ func (p *flowsPart) Start(_ context.Context, r *runner) error {
 	} else {
 		p.observer, p.mesh = flow.Off(name), p.newFanout(nil)
 	}
-	r.api.Observer = p.observer
+
+	r.api.AddToBundle(p.addFailures)
+	r.api.AddRoutes(func(mux *http.ServeMux) { api.HandleObserver(mux, p.observer) })
 	r.api.AddRoutes(p.mesh.Handle)
 	return nil
 }
@@ -86,15 +96,15 @@ func (p *flowsPart) Start(_ context.Context, r *runner) error {
 func (p *flowsPart) newFanout(store *flow.Store) *fanout.Mesh {
 	var readOnly func() http.Handler
 	if !p.cfg.Kubernetes.Enabled() {
-		readOnly = func() http.Handler { return p.localAPI.server().ReaderAPI() }
+		readOnly = p.server.ReaderAPI
 	}
 	return fanout.New(fanout.Config{
 		API:  readOnly,
-		Self: p.node.info.NodeName(), Store: store, ShareRequests: p.cfg.Flows.ShareRequests,
-		Cluster: p.node.claims.Self,
+		Self: p.node.NodeName(), Store: store, ShareRequests: p.cfg.Flows.ShareRequests,
+		Cluster: p.claims.Self,
 		Nodes:   p.nodes,
 		Peers: func() (all []records.Peer) {
-			for _, c := range p.store.channels.OfPeers() {
+			for _, c := range p.channels.OfPeers() {
 				all = append(all, c.Peer())
 			}
 			return all
@@ -106,7 +116,7 @@ func (p *flowsPart) newFanout(store *flow.Store) *fanout.Mesh {
 		RTT:       func(peer string) time.Duration { return p.transport.get().RTT(peer) },
 		Transport: func() fanout.Transport { return p.transport.get() },
 
-		History:     func(period time.Duration) history.Testimony { return p.testimony.get()(period) },
+		History:     p.history.NodeEvents,
 		Unreachable: p.unreachable,
 	})
 }
@@ -115,7 +125,7 @@ func (p *flowsPart) newFanout(store *flow.Store) *fanout.Mesh {
 // the tunnel blocked, its agents can still be asked.
 func (p *flowsPart) unreachable(peer string) bool {
 	reach, _, known := p.tables.Reaches.Get(p.tables.DB.ReadTxn(), p.tables.Reaches.ByKey(peer))
-	channel := p.store.channels.Get(peer)
+	channel := p.channels.Get(peer)
 	return known && reach.Object.State == identity.Unreachable && channel != nil && !channel.Store.Status().Connected
 }
 
@@ -145,4 +155,19 @@ func (p *flowsPart) nodes(cluster string) (nodes []fanout.Node) {
 		nodes = append(nodes, node)
 	}
 	return nodes
+}
+
+// maxBundleFailures bounds the flow records in a bundle.
+const maxBundleFailures = 2000
+
+// addFailures adds the node's latest failed flows, as "observe --raw -o json"
+// prints them. Records have no headers or query strings.
+func (p *flowsPart) addFailures(ctx context.Context, b *sections.Bundle) {
+	q := flow.Query{Scope: flow.Node, Last: maxBundleFailures, Include: []flow.Filter{
+		{Failures: []outcome.Failure{outcome.AnyFailure}}, {Verdicts: []flow.Verdict{flow.Dropped}},
+	}}
+	var lines bytes.Buffer
+	encoder := json.NewEncoder(&lines)
+	err := p.observer.Observe(ctx, q, func(item flow.Item) error { return encoder.Encode(item) })
+	b.AddRedacted("failures.jsonl", lines.Bytes(), err)
 }

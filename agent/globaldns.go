@@ -11,8 +11,13 @@ import (
 	"time"
 
 	"causeway/agent/internal/dnsfeed"
+	"causeway/agent/internal/peers"
+	"causeway/clustermesh/gossip"
 	"causeway/clustermesh/table"
+	"causeway/internal/companion"
 	"causeway/internal/validate"
+	"causeway/internal/wait"
+	"causeway/kvstore"
 	"causeway/lb/globaldns"
 	"causeway/lb/l7"
 	"causeway/observe/api"
@@ -22,13 +27,14 @@ import (
 // node's DNS server.
 type globalDNSPart struct {
 	noClose
-	cfg        *Config
-	log        *slog.Logger
-	companions *companionsPart
-	tables     *table.Tables
-	store      *storePart
-	kubernetes *kubernetesPart
-	gossip     *gossipPart
+	cfg              Config
+	log              *slog.Logger
+	tables           *table.Tables
+	store            kvstore.Store
+	channels         *peers.Channels
+	dnsGroup         *companion.Group
+	kubernetesSynced <-chan struct{}
+	gossip           *gossip.Gossip
 
 	// feed is nil while global DNS is disabled.
 	feed *dnsfeed.Feed
@@ -37,25 +43,24 @@ type globalDNSPart struct {
 func (c *Config) dnsDir() string { return filepath.Join(c.StateDir, "dns") }
 
 func (p *globalDNSPart) Start(_ context.Context, r *runner) error {
-	r.api.AddRoute("GET "+api.PathGlobalDNS, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+	r.api.AddRoute("GET "+api.PathGlobalDNS, func(w http.ResponseWriter, _ *http.Request) {
 		api.Answer(w, p.describe(), nil)
-	}))
+	})
 
 	dir, err := filepath.Abs(p.cfg.dnsDir())
 	if err != nil {
 		return err
 	}
 	g := p.cfg.GlobalDNS
-	channels := p.store.channels
 	started := time.Now()
 	cfg := dnsfeed.Config{
-		Cluster: p.cfg.Cluster.Name, Node: p.cfg.Node.Name, Tables: p.tables, Store: p.store.etcd, Dir: dir,
-		Zones: g.Zones, NameServerPeers: g.NameServerPeers, Listen: p.cfg.dnsListen(), Group: p.companions.dns,
-		Synced:      func() bool { return channels.IsUsable(p.cfg.Cluster.ID) },
-		PeersSynced: func() bool { return p.store.allPeers(channels.IsUsable) },
+		Cluster: p.cfg.Cluster.Name, Node: p.cfg.Node.Name, Tables: p.tables, Store: p.store, Dir: dir,
+		Zones: g.Zones, NameServerPeers: g.NameServerPeers, Listen: p.cfg.dnsListen(), Group: p.dnsGroup,
+		Synced:      p.channels.OwnUsable(),
+		PeersSynced: p.channels.PeersUsable,
 		BackendsKnown: func() bool {
-			return channels.IsSynced(p.cfg.Cluster.ID) && p.kubernetes.synced() &&
-				(p.store.allPeers(channels.IsUsable) || time.Since(started) > peerSyncWait)
+			return wait.IsClosed(p.channels.OwnSynced()) && wait.IsClosed(p.kubernetesSynced) &&
+				(p.channels.PeersUsable() || time.Since(started) > peerSyncWait)
 		},
 		BusyPorts: p.busyPorts, Log: p.log.With("from", "global-dns"),
 	}
@@ -87,7 +92,7 @@ func (p *globalDNSPart) Start(_ context.Context, r *runner) error {
 
 func (p *globalDNSPart) busyPorts() map[string][]uint16 {
 	busy := map[string][]uint16{}
-	for node, r := range p.gossip.member.Readinesses() {
+	for node, r := range p.gossip.Readinesses() {
 		if r != nil && len(r.BusyPorts) > 0 {
 			busy[node] = r.BusyPorts
 		}

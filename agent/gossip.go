@@ -2,27 +2,36 @@ package agent
 
 import (
 	"context"
+	"crypto/ed25519"
 	"errors"
 	"io/fs"
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/cilium/statedb"
 
+	gatewaypath "causeway/agent/internal/gateway/path"
+	"causeway/agent/internal/gossipapi"
 	"causeway/agent/internal/keyring"
 	"causeway/agent/internal/liveness"
+	"causeway/agent/internal/outages"
+	"causeway/agent/internal/peers"
 	"causeway/agent/internal/statefile"
 	"causeway/clustermesh"
 	"causeway/clustermesh/gossip"
+	"causeway/clustermesh/peering"
 	"causeway/clustermesh/table"
 	"causeway/clustermesh/visibility"
+	"causeway/datapath"
 	"causeway/identity"
 	"causeway/internal/codec"
 	"causeway/internal/problem"
 	"causeway/internal/scope"
+	"causeway/internal/wait"
 	"causeway/kvstore"
 	"causeway/kvstore/etcd"
 	"causeway/lb"
@@ -32,18 +41,21 @@ import (
 // etcd, and the source of node liveness.
 type gossipPart struct {
 	noClose
-	cfg         *Config
+	cfg         Config
 	log         *slog.Logger
 	tables      *table.Tables
 	refusals    *table.Refusals
-	store       *storePart
-	node        *nodePart
-	gatewayPath *gatewayPathPart
-	probes      *probesPart
+	store       kvstore.Store
+	channels    *peers.Channels
+	node        identity.Node
+	signingKey  ed25519.PrivateKey
+	gatewayPath *gatewaypath.Path
+	echo        *datapath.Echo
+	linkDown    func(cluster string) bool
 
 	// exportSettled reports whether etcd has an entry that this node has gossiped as
-	// the cluster's exporter. exportPart sets it, and it is nil without Kubernetes.
-	exportSettled func(key string) bool
+	// the cluster's exporter.
+	exportSettled callback[func(key string) bool]
 
 	self     identity.NodeName
 	member   *gossip.Gossip
@@ -56,7 +68,9 @@ type gossipPart struct {
 }
 
 func (p *gossipPart) Start(_ context.Context, r *runner) (err error) {
-	p.self = p.node.info.NodeName()
+	r.require(&p.exportSettled)
+
+	p.self = p.node.NodeName()
 	tables := liveness.Tables{DB: p.tables.DB, Liveness: p.tables.Liveness, Reaches: p.tables.Reaches}
 	p.liveness = liveness.NewWriter(tables, p.self)
 	p.complete = make(chan struct{}, 1)
@@ -69,33 +83,34 @@ func (p *gossipPart) Start(_ context.Context, r *runner) (err error) {
 	drained := err == nil
 	p.member, err = gossip.New(gossip.Config{
 		Self: p.self, Address: p.cfg.Node.Address, Port: c.Port, MeshPort: c.MeshPort, Mesh: c.Mesh, KeyFile: c.KeyFile,
-		SigningKey: p.node.signingKey, Incarnation: p.node.info.Incarnation, Draining: drained,
-		Readiness: new(p.gatewayPath.path.InitialReadiness()), ReadinessChanged: p.gatewayPath.path.Reelect,
-		Echo: p.probes.echo.Send, LinkDown: p.probes.linkDown,
+		SigningKey: p.signingKey, Incarnation: p.node.Incarnation, Draining: drained,
+		Readiness: new(p.gatewayPath.InitialReadiness()), ReadinessChanged: p.gatewayPath.Reelect,
+		Echo: p.echo.Send, LinkDown: p.linkDown,
 		Deliver: p.deliver, Settled: p.settled, Known: p.known, Changed: p.liveness.SetGossip,
 		OwnView: p.liveness.Row, Shows: p.shows,
-		RingChanged: func(gossip.Ring) { wakeUp(p.ringChanged) }, Dialer: etcd.NewDialer(),
+		RingChanged: func(gossip.Ring) { wait.Notify(p.ringChanged) }, Dialer: etcd.NewDialer(),
 		Refused: p.refusals.AddMessage, Log: p.log.With("from", "gossip"),
 	})
 	if err != nil {
 		return err
 	}
-	p.gatewayPath.election.set(p.member)
 
 	p.member.SetZone(p.cfg.Node.Zone)
 	if secret, err := os.ReadFile(p.sealSecretFile()); err == nil { // otherwise etcd delivers it
 		p.member.SetSealSecret(secret)
 	}
-	r.api.Gossip = p.member
-	r.api.Drain = p.drain
-	r.problems.Register(func() problem.List { return p.member.Overview().Problems }, p.liveness.Problems)
 	r.Go(p.member.Run, p.follow)
+	r.Go(func(ctx context.Context) error { return p.gatewayPath.Run(ctx, p.member) })
 	return nil
+}
+
+func (p *gossipPart) problems() problem.List {
+	return slices.Concat(p.member.Overview().Problems, p.liveness.Problems())
 }
 
 // follower returns the follower of a cluster, or nil if it is not watched.
 func (p *gossipPart) follower(cluster string) *clustermesh.Follower {
-	if c := p.store.channels.Get(cluster); c != nil {
+	if c := p.channels.Get(cluster); c != nil {
 		return c.Follower
 	}
 	return nil
@@ -198,13 +213,13 @@ func (p *gossipPart) deliver(e gossip.Entry) {
 
 func (p *gossipPart) settled(e gossip.Entry) bool {
 	if key := kvstore.Prefix + e.Key; e.Node == p.self && lb.OfClusterKey(key) {
-		return p.exportSettled == nil || p.exportSettled(key)
+		return p.exportSettled.get()(key)
 	}
 	if e.Node == p.self {
 		row, _, ok := p.tables.Publications.Get(p.tables.DB.ReadTxn(),
 			p.tables.Publications.ByKey(kvstore.Prefix+e.Key))
 		if !ok { // Until etcd is back, only gossip has the withdrawal.
-			return p.store.etcd.Status().Connected
+			return p.store.Status().Connected
 		}
 		return row.Status().Kind == table.Done
 	}
@@ -256,16 +271,37 @@ func (p *gossipPart) drain(on bool) (notified int, err error) {
 // keyringPart keeps this node's gossip keyring in sync with the one in etcd.
 type keyringPart struct {
 	noClose
-	log    *slog.Logger
-	store  *storePart
-	gossip *gossipPart
+	log         *slog.Logger
+	store       kvstore.Store
+	gossip      *gossip.Gossip
+	ringChanged chan struct{}
 
 	syncer *keyring.Syncer
 }
 
 func (p *keyringPart) Start(_ context.Context, r *runner) error {
-	p.syncer = &keyring.Syncer{Store: p.store.etcd, Member: p.gossip.member, Changed: p.gossip.ringChanged, Log: p.log}
+	p.syncer = &keyring.Syncer{Store: p.store, Member: p.gossip, Changed: p.ringChanged, Log: p.log}
 	r.problems.Register(p.syncer.Problems)
 	r.Go(p.syncer.Run)
+	return nil
+}
+
+// gossipAPIPart serves the members, the drain of this node and the gossip keys.
+type gossipAPIPart struct {
+	noClose
+	tables        *table.Tables
+	node          identity.Node
+	gossip        *gossip.Gossip
+	drainNode     func(on bool) (notified int, err error)
+	outageMonitor *outages.Monitor
+	peering       *peering.Service
+}
+
+func (p *gossipAPIPart) Start(_ context.Context, r *runner) error {
+	gossipAPI := &gossipapi.API{
+		Tables: p.tables, Self: p.node.NodeName(), Overview: p.gossip.Overview, Drain: p.drainNode,
+		Unreachable: p.outageMonitor.List, ChangeKeys: p.peering.Keys.Change,
+	}
+	gossipAPI.Register(&r.api)
 	return nil
 }

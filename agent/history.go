@@ -8,71 +8,59 @@ import (
 	"time"
 
 	"causeway/agent/internal/history"
+	"causeway/agent/internal/peers"
 	"causeway/agent/internal/proxy"
+	"causeway/agent/internal/sections"
+	"causeway/agent/internal/services"
 	"causeway/agent/internal/wallclock"
 	"causeway/clustermesh/table"
 	"causeway/identity"
-	"causeway/internal/wait"
 	"causeway/k8s/servicerow"
 	"causeway/k8s/watch"
 	"causeway/lb"
 	"causeway/observe/api"
 )
 
-// historyPart records what changes in the mesh, and tells Kubernetes about failovers.
+// historyPart holds what has changed in the mesh, and tells Kubernetes about failovers.
 type historyPart struct {
 	noClose
-	cfg        *Config
+	cfg        Config
 	log        *slog.Logger
 	clock      wallclock.Clock
 	tables     *table.Tables
-	store      *storePart
-	services   *servicesPart
-	flows      *flowsPart
-	kubernetes *kubernetesPart
-	l7Proxy    *l7ProxyPart
+	balancer   *services.Deriver
+	kubernetes *watch.Source
 
 	recorder *history.Recorder
 }
 
 func (p *historyPart) Start(_ context.Context, r *runner) error {
-	proxies := p.l7Proxy.view()
 	cfg := history.Config{
 		Tables: p.tables, Self: identity.NodeName{Cluster: p.cfg.Cluster.Name, Node: p.cfg.Node.Name},
-		File: filepath.Join(p.cfg.StateDir, "history.json"), View: p.services.balancer.View,
-		Proxied: proxiedPorts(proxies), Now: p.clock.Now, Log: p.log,
-		ProxyFailing: func() bool { return len(proxies.Failovers()) > 0 },
+		File: filepath.Join(p.cfg.StateDir, "history.json"), View: p.balancer.View, Now: p.clock.Now, Log: p.log,
 	}
-	if p.kubernetes.source != nil {
+	if p.kubernetes != nil {
 		cfg.Announce = p.announce
 	}
 	p.recorder = history.New(cfg)
-	p.flows.testimony.set(p.recorder.Testimony)
 
-	r.api.History, r.api.QueryHistory = p.recorder, p.flows.mesh.History
-	r.Go(func(ctx context.Context) error {
-		for started := time.Now(); !p.store.synced(true, started); {
-			if !wait.Sleep(ctx, 200*time.Millisecond) {
-				return nil
-			}
-		}
-		return p.recorder.Run(ctx)
+	r.api.AddToStatus(p.addTroubledServices)
+	r.api.AddReadings(func(readings *sections.Readings) error {
+		readings.Troubled = p.recorder.Services()
+		readings.Failovers = p.recorder.Failovers()
+		return nil
 	})
 	return nil
 }
 
-// proxiedPorts returns a function that asks the pods' proxy and the gateway's for their shares.
-func proxiedPorts(proxies *proxy.View) func() map[lb.PortKey]*api.Serving {
-	return func() map[lb.PortKey]*api.Serving {
-		all := map[lb.PortKey]*api.Serving{}
-		maps.Copy(all, proxies.Shares(true))
-		for port, serving := range proxies.Shares(false) {
-			if all[port] == nil || serving.Diverted() || len(serving.Failing) > 0 {
-				all[port] = serving
-			}
-		}
-		return all
-	}
+// maxTroubledServices bounds the Services in a status.
+const maxTroubledServices = 100
+
+// addTroubledServices adds the Services that are down or have failed over.
+func (p *historyPart) addTroubledServices(s *api.Status) {
+	all := p.recorder.Services()
+	s.Services = all[:min(len(all), maxTroubledServices)]
+	s.MoreServices = len(all) - len(s.Services)
 }
 
 // announce records a Service's event as a Kubernetes Event.
@@ -95,7 +83,42 @@ func (p *historyPart) announce(e api.Event) {
 	if e.ByProxy {
 		occurrence = occurrence.Truncate(time.Minute)
 	}
-	p.kubernetes.source.Occurrence(lb.ParseName(e.Service), watch.Occurrence{
+	p.kubernetes.Occurrence(lb.ParseName(e.Service), watch.Occurrence{
 		Kind: kind, Reason: reason, Message: e.Describe(), At: e.At, ID: occurrence.Format(time.RFC3339Nano),
 	})
+}
+
+// recordingPart records new events, from the tables and from the proxies.
+type recordingPart struct {
+	noClose
+	channels  *peers.Channels
+	history   *history.Recorder
+	proxyView *proxy.View
+}
+
+func (p *recordingPart) Start(_ context.Context, r *runner) error {
+	view := p.proxyView
+	proxies := history.Proxies{Shares: proxiedPorts(view), Failing: func() bool { return len(view.Failovers()) > 0 }}
+
+	r.Go(func(ctx context.Context) error {
+		if !p.channels.AwaitUsable(ctx, time.Now()) {
+			return nil
+		}
+		return p.history.Run(ctx, proxies)
+	})
+	return nil
+}
+
+// proxiedPorts returns a function that asks the pods' proxy and the gateway's for their shares.
+func proxiedPorts(proxies *proxy.View) func() map[lb.PortKey]*api.Serving {
+	return func() map[lb.PortKey]*api.Serving {
+		all := map[lb.PortKey]*api.Serving{}
+		maps.Copy(all, proxies.Shares(true))
+		for port, serving := range proxies.Shares(false) {
+			if all[port] == nil || serving.Diverted() || len(serving.Failing) > 0 {
+				all[port] = serving
+			}
+		}
+		return all
+	}
 }

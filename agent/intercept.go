@@ -9,11 +9,14 @@ import (
 	"time"
 
 	"causeway/agent/internal/intercept"
+	"causeway/agent/internal/peers"
+	"causeway/clustermesh"
 	"causeway/clustermesh/table"
 	"causeway/datapath"
 	"causeway/identity"
 	"causeway/internal/problem"
 	"causeway/internal/wait"
+	"causeway/k8s/watch"
 	"causeway/tunnel/underlay"
 )
 
@@ -25,13 +28,13 @@ const (
 )
 
 // encryptsPods reports whether the node encrypts a primary CNI plugin's traffic.
-func encryptsPods(c *Config) bool {
+func (c *Config) encryptsPods() bool {
 	return c.Cluster.Chained && c.Encryption.Mode == identity.EncryptAll
 }
 
 // overlayIPs returns [identity.Node.OverlayIPs]. A node's pod CIDR would contain them.
-func overlayIPs(c *Config) ([]netip.Addr, error) {
-	if !encryptsPods(c) || !c.Cluster.RouteByAddress {
+func (c *Config) overlayIPs() ([]netip.Addr, error) {
+	if !c.encryptsPods() || !c.Cluster.RouteByAddress {
 		return nil, nil
 	}
 	ips, err := datapath.OverlayIPs()
@@ -41,11 +44,11 @@ func overlayIPs(c *Config) ([]netip.Addr, error) {
 // checkUnknownPods rejects encryption mode all where a pod that a node does not know yet
 // would get plaintext.
 func (c *Config) checkUnknownPods() error {
-	if !encryptsPods(c) {
+	if !c.encryptsPods() {
 		return nil
 	}
 
-	overlay, err := overlayIPs(c)
+	overlay, err := c.overlayIPs()
 	if err != nil {
 		return err
 	}
@@ -61,27 +64,29 @@ func (c *Config) checkUnknownPods() error {
 // interceptPart encrypts the pod traffic within a chained cluster.
 type interceptPart struct {
 	noClose
-	cfg        *Config
+	cfg        Config
 	tables     *table.Tables
-	store      *storePart
-	datapath   *datapathPart
-	node       *nodePart
-	kubernetes *kubernetesPart
+	channels   *peers.Channels
+	bpf        *datapath.Datapath
+	node       identity.Node
+	claims     *clustermesh.Claims
+	own        *clustermesh.Own
+	kubernetes *watch.Source
 
 	// keeper is nil in other modes.
 	keeper *intercept.Keeper
 }
 
 func (p *interceptPart) Start(_ context.Context, r *runner) (err error) {
-	if !encryptsPods(p.cfg) {
+	if !p.cfg.encryptsPods() {
 		return nil
 	}
 	cfg := intercept.Config{
-		Tables: p.tables, Kernel: p.datapath.bpf.Interceptor(), Self: p.node.info, Declared: p.cfg.Cluster.PodCIDRs,
-		Announced: func() []netip.Prefix { return p.node.claims.Self().PodCIDRs },
-		Complete:  func() bool { return p.store.channels.IsUsable(p.cfg.Cluster.ID) },
+		Tables: p.tables, Kernel: p.bpf.Interceptor(), Self: p.node, Declared: p.cfg.Cluster.PodCIDRs,
+		Announced: func() []netip.Prefix { return p.claims.Self().PodCIDRs },
+		Complete:  p.channels.OwnUsable(),
 	}
-	if source := p.kubernetes.source; source != nil {
+	if source := p.kubernetes; source != nil {
 		cfg.ListNodes = source.NodeNames
 	}
 	if p.keeper, err = intercept.New(cfg); err != nil {
@@ -97,8 +102,8 @@ func (p *interceptPart) Start(_ context.Context, r *runner) (err error) {
 
 func (p *interceptPart) publishOverlayIPs(ctx context.Context) {
 	for p.cfg.Cluster.RouteByAddress && wait.Sleep(ctx, overlayInterval) {
-		if ips, err := overlayIPs(p.cfg); err == nil {
-			p.node.own.SetOverlayIPs(ctx, ips)
+		if ips, err := p.cfg.overlayIPs(); err == nil {
+			p.own.SetOverlayIPs(ctx, ips)
 		}
 	}
 }

@@ -6,7 +6,10 @@ import (
 	"net/netip"
 	"time"
 
+	gatewaypath "causeway/agent/internal/gateway/path"
+	"causeway/agent/internal/services"
 	"causeway/datapath"
+	"causeway/internal/wait"
 )
 
 const (
@@ -26,11 +29,11 @@ var loopbacks = []netip.Addr{netip.AddrFrom4([4]byte{127, 0, 0, 1}), netip.IPv6L
 // addresses.
 type interfacesPart struct {
 	noClose
-	log         *slog.Logger
-	datapath    *datapathPart
-	services    *servicesPart
-	gatewayPath *gatewayPathPart
-	node        *nodePart
+	log              *slog.Logger
+	bpf              *datapath.Datapath
+	encryptInCluster func(context.Context, encryptionReason, bool)
+	balancer         *services.Deriver
+	gatewayPath      *gatewaypath.Path
 }
 
 func (p *interfacesPart) Start(_ context.Context, r *runner) error {
@@ -45,7 +48,7 @@ func (p *interfacesPart) run(ctx context.Context) error {
 	again := make(<-chan time.Time)
 	go p.watch(ctx, changed)
 	for {
-		p.node.encryptInCluster(ctx, besidePluginEncryption, p.datapath.bpf.PluginEncrypts())
+		p.encryptInCluster(ctx, besidePluginEncryption, p.bpf.PluginEncrypts())
 
 		select {
 		case <-changed:
@@ -56,7 +59,7 @@ func (p *interfacesPart) run(ctx context.Context) error {
 		if !p.attach() {
 			again = time.After(interfacesRetry)
 		}
-		p.gatewayPath.path.Again()
+		p.gatewayPath.Again()
 		select {
 		case <-time.After(interfacesDebounce):
 		case <-ctx.Done():
@@ -68,13 +71,13 @@ func (p *interfacesPart) run(ctx context.Context) error {
 // attach attaches the datapath to the current interfaces, and records their
 // addresses. It returns false if it should be retried.
 func (p *interfacesPart) attach() bool {
-	addresses, err := p.datapath.bpf.ServeLinks()
+	addresses, err := p.bpf.ServeLinks()
 	if err != nil {
 		p.log.Warn("failed to attach to some interfaces; external clients may get no response until a retry succeeds",
 			"error", err)
 	}
 	if len(addresses) > 0 {
-		p.services.balancer.SetNodeAddresses(append(addresses, loopbacks...))
+		p.balancer.SetNodeAddresses(append(addresses, loopbacks...))
 	}
 	return err == nil
 }
@@ -82,7 +85,7 @@ func (p *interfacesPart) attach() bool {
 // watch signals changed whenever links or addresses may have changed.
 func (p *interfacesPart) watch(ctx context.Context, changed chan struct{}) {
 	for ctx.Err() == nil {
-		if err := datapath.WatchLinks(ctx, func() { wakeUp(changed) }); err != nil {
+		if err := datapath.WatchLinks(ctx, func() { wait.Notify(changed) }); err != nil {
 			p.log.Warn("cannot watch for new interfaces and addresses; polling instead", "error", err)
 		}
 		select {

@@ -4,7 +4,10 @@ import (
 	"context"
 	"log/slog"
 
+	"causeway/agent/internal/services"
 	"causeway/clustermesh/table"
+	"causeway/identity"
+	"causeway/internal/problem"
 	"causeway/internal/version"
 	"causeway/k8s"
 	"causeway/k8s/watch"
@@ -15,28 +18,34 @@ import (
 // Kubernetes. The API server need not be reachable yet.
 type kubernetesPart struct {
 	noClose
-	cfg      *Config
-	log      *slog.Logger
-	tables   *table.Tables
-	refusals *table.Refusals
-	cilium   *ciliumPart
-	services *servicesPart
+	cfg       Config
+	log       *slog.Logger
+	tables    *table.Tables
+	refusals  *table.Refusals
+	cilium    ciliumSetup
+	clusterID identity.ClusterID
+	balancer  *services.Deriver
 
 	// source is nil if Services are declared through the local API.
 	source *watch.Source
+	// synced is closed once the API server's Services, if any, are known.
+	synced <-chan struct{}
 	// redirects is closed once the local redirects are known. It is nil if they are not ours.
 	redirects <-chan struct{}
 }
 
 func (p *kubernetesPart) Start(_ context.Context, r *runner) (err error) {
-	r.api.Kubernetes = func() *api.Kubernetes { return kubernetesStatus(p.source) }
+	r.api.AddToStatus(func(s *api.Status) { s.Kubernetes = kubernetesStatus(p.source) })
 	k := p.cfg.Kubernetes
 	if !k.Enabled() {
+		nothingToList := make(chan struct{})
+		close(nothingToList)
+		p.synced = nothingToList
 		return nil
 	}
 	p.source, err = watch.Connect(k8s.Config{
 		Kubeconfig: k.Kubeconfig, Context: k.Context, InCluster: k.InCluster,
-		Node: p.cfg.nodeObject(), Cluster: p.cfg.Cluster.Name, ClusterID: uint8(p.cfg.Cluster.ID),
+		Node: p.cfg.nodeObject(), Cluster: p.cfg.Cluster.Name, ClusterID: uint8(p.clusterID),
 		Chained: p.cfg.Cluster.Chained, RouteByAddress: p.cfg.Cluster.RouteByAddress,
 		Tables: p.tables, Refusals: p.refusals, Version: version.Current(), Log: p.log, Cilium: p.cilium.primary,
 		IgnoreExternalIPs: p.cfg.LoadBalancer.IgnoreExternalIPs,
@@ -44,25 +53,20 @@ func (p *kubernetesPart) Start(_ context.Context, r *runner) (err error) {
 	if err != nil {
 		return err
 	}
+
+	p.synced = p.source.Synced()
 	if !p.cilium.primary {
-		p.redirects = p.source.OnLocalRedirects(p.services.balancer.SetLocalRedirects)
+		p.redirects = p.source.OnLocalRedirects(p.balancer.SetLocalRedirects)
 	}
-	r.problems.Register(p.source.Problems)
 	r.Go(p.source.Run)
 	return nil
 }
 
-// synced reports whether the API server's Services, if any, are known.
-func (p *kubernetesPart) synced() bool {
+func (p *kubernetesPart) problems() problem.List {
 	if p.source == nil {
-		return true
+		return nil
 	}
-	select {
-	case <-p.source.Synced():
-		return true
-	default:
-		return false
-	}
+	return p.source.Problems()
 }
 
 // kubernetesStatus is nil without Kubernetes.

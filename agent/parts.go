@@ -3,22 +3,24 @@ package agent
 import (
 	"context"
 	"errors"
+	"slices"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/errgroup"
 
 	"causeway/agent/internal/problems"
 	"causeway/agent/internal/resources"
-	"causeway/agent/internal/server"
+	"causeway/agent/internal/sections"
 	"causeway/clustermesh/reconcile"
 	"causeway/internal/companion"
 )
 
-// A part is one feature of the agent. It owns its state, and its dependencies
-// are fields that wire sets.
+// A part is one feature of the agent. Its first paragraph of fields has its
+// dependencies, which wire sets, and the others have its state.
 //
-// A part may use its dependencies in Start, because they have started before
-// it. It never refers to a later part: what it needs from one is a [callback].
+// Start is the constructor. The dependencies are finished when it is called, and the
+// state is finished when it returns, so wire passes that on by value. A part never
+// refers to a later one: what it needs from one is a [callback].
 type part interface {
 	// Start creates or restores the part's state, and registers its tasks,
 	// problems, metrics and API handlers with r. If it fails, it must release
@@ -44,9 +46,9 @@ type runner struct {
 	problems problems.Table
 	// reconcilers has the prune callbacks.
 	reconcilers reconcile.Group
-	// api has the handlers and status sources of the local API. Each part sets
-	// its own in Start.
-	api server.Sources
+	// api has the routes of the local API, and the sections of the responses that
+	// span features.
+	api sections.Registry
 	// metrics has the collectors of parts. It is served on /metrics.
 	metrics *prometheus.Registry
 	// resources has the sources that ReportResources has registered.
@@ -56,23 +58,29 @@ type runner struct {
 	tasks    *errgroup.Group
 	pending  []task
 	required []requirement
+	started  []part
+	// err is that of the part that has failed to start.
+	err error
 }
 
-// runParts starts the parts in order, and then runs their tasks until ctx is
-// done or one fails. When all tasks have returned, it closes the parts that have
+// runParts calls wire, which starts the parts, and then runs their tasks until ctx
+// is done or one fails. When all tasks have returned, it closes the parts that have
 // started, in reverse order. It returns the first error of a Start or a task,
 // joined with the errors of Close.
-func runParts(ctx context.Context, parts []part) (err error) {
+func runParts(ctx context.Context, wire func(*runner)) (err error) {
 	r := &runner{metrics: prometheus.NewRegistry()}
 	r.tasks, r.ctx = errgroup.WithContext(ctx)
 
-	for _, p := range parts {
-		if err := p.Start(r.ctx, r); err != nil {
-			return r.abort(err)
+	defer func() {
+		for _, p := range slices.Backward(r.started) {
+			err = errors.Join(err, p.Close())
 		}
-		defer func() { err = errors.Join(err, p.Close()) }()
-	}
+	}()
 
+	wire(r)
+	if r.err != nil {
+		return r.abort(r.err)
+	}
 	for _, c := range r.required {
 		if err := c.check(); err != nil {
 			return r.abort(err)
@@ -83,6 +91,22 @@ func runParts(ctx context.Context, parts []part) (err error) {
 		r.GoNow(t)
 	}
 	return r.tasks.Wait()
+}
+
+// start starts a part, and returns it so that later parts can take its state.
+//
+// Once a part has failed, start skips the rest, and runParts returns the error. The
+// state of those is zero, so the caller may copy it but must not use it.
+func start[P part](r *runner, p P) P {
+	if r.err != nil {
+		return p
+	}
+
+	r.err = p.Start(r.ctx, r)
+	if r.err == nil {
+		r.started = append(r.started, p)
+	}
+	return p
 }
 
 // abort cancels the running tasks, and waits for them. If one of them has failed and
@@ -107,14 +131,6 @@ func infallible(run func(ctx context.Context)) task {
 	}
 }
 
-// wakeUp signals the channel without blocking.
-func wakeUp(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
-}
-
 // awaitClosed waits until c is closed. It returns false if ctx is done first.
 func awaitClosed(ctx context.Context, c <-chan struct{}) bool {
 	select {
@@ -127,9 +143,8 @@ func awaitClosed(ctx context.Context, c <-chan struct{}) bool {
 
 // bundleLog adds a companion's log file to support bundles, under the given name.
 func (r *runner) bundleLog(name, path string) {
-	if r.api.ProxyLogs == nil {
-		r.api.ProxyLogs = map[string]string{}
-	}
-	r.api.ProxyLogs[name] = path
-	r.api.ProxyLogs["previous-"+name] = companion.Log{Path: path}.Previous()
+	r.api.AddToBundle(func(_ context.Context, b *sections.Bundle) {
+		b.AddLog(name, path)
+		b.AddLog("previous-"+name, companion.Log{Path: path}.Previous())
+	})
 }

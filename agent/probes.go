@@ -10,22 +10,27 @@ import (
 	"causeway/agent/internal/links"
 	"causeway/agent/internal/peers"
 	"causeway/agent/internal/problems"
+	"causeway/agent/internal/tunnels"
 	"causeway/clustermesh/table"
 	"causeway/datapath"
 	"causeway/identity"
+	"causeway/internal/problem"
+	"causeway/tunnel/transit"
 	"causeway/tunnel/underlay"
 )
 
 // probesPart probes the datapath to other nodes, to find blocked ports and path MTUs
 // and to measure RTTs.
 type probesPart struct {
-	cfg        *Config
-	log        *slog.Logger
-	tables     *table.Tables
-	transit    *transitPart
-	datapath   *datapathPart
-	encryption *encryptionPart
-	node       *nodePart
+	cfg         Config
+	log         *slog.Logger
+	tables      *table.Tables
+	transit     *transit.Client
+	bpf         *datapath.Datapath
+	encryption  *tunnels.Encryption
+	tunnels     *tunnels.Deriver
+	tunnelPorts *tunnels.Ports
+	node        identity.Node
 
 	// blocked explains why a cluster cannot be reached, and doubt has a node checked.
 	// The parts that provide them send their probes through this one.
@@ -35,32 +40,33 @@ type probesPart struct {
 	echo      *datapath.Echo
 	closeEcho func()
 	links     *links.Links
+	// own probes the nodes of this cluster.
+	own *links.Own
 }
 
 func (p *probesPart) Start(_ context.Context, r *runner) (err error) {
 	r.require(&p.blocked, &p.doubt)
 
-	if p.echo, err = p.datapath.bpf.OpenEcho(); err != nil {
+	if p.echo, err = p.bpf.OpenEcho(); err != nil {
 		return err
 	}
 	p.closeEcho = sync.OnceFunc(func() { _ = p.echo.Close() })
-	enc := p.encryption.enc
-	ports := p.encryption.ports
+	enc := p.encryption
+	ports := p.tunnelPorts
 	p.links = links.New(links.Config{
-		Tables: p.tables, Self: p.node.info.NodeName(), Echo: p.echo, MTU: enc.MTU(), MTUTo: p.mtuTo,
-		LinkDown: p.linkDown, Narrowed: p.encryption.tunnels.SetMTU, Renew: enc.Renew, Unlearn: p.unlearnMTU,
+		Tables: p.tables, Self: p.node.NodeName(), Echo: p.echo, MTU: enc.MTU(), MTUTo: p.mtuTo,
+		LinkDown: p.linkDown, Narrowed: p.tunnels.SetMTU, Renew: enc.Renew, Unlearn: p.unlearnMTU,
 		Closed: func(n identity.Node, _ time.Time) string { return p.blocked.get()(n.Cluster) },
 		Doubt:  func(n identity.NodeName) { p.doubt.get()(n) },
 	})
-	own := &links.Own{
+	p.own = &links.Own{
 		Cluster: p.cfg.Cluster.Name, Links: p.links, Ports: ports, Gossip: p.cfg.Gossip.Port,
 		Alive: func() []identity.Node { return liveNodes(p.tables, p.cfg.Cluster.Name) }, Dropped: peers.Dropped,
 	}
-	r.problems.Register(own.Problems)
-	r.problems.RegisterAt(problems.Network, own.Narrowed)
+	r.problems.RegisterAt(problems.Network, p.own.Narrowed)
 
 	// A chained cluster needs its tunnel too: for proxies, deny rules and the confirmation of backends.
-	r.Go(own.Run)
+	r.Go(p.own.Run)
 	return nil
 }
 
@@ -69,10 +75,12 @@ func (p *probesPart) Close() error {
 	return nil
 }
 
+func (p *probesPart) problems() problem.List { return p.own.Problems() }
+
 // mtuTo implements links.Config.MTUTo. The tunnel within the cluster carries larger packets than
 // those to peers, if only the latter are encrypted.
 func (p *probesPart) mtuTo(n identity.Node) int {
-	enc := p.encryption.enc
+	enc := p.encryption
 	tunnels := p.tables.Tunnels
 	row, _, ok := tunnels.Get(p.tables.DB.ReadTxn(), tunnels.ByKey(n.NodeName().String()))
 	if ok && n.Cluster == p.cfg.Cluster.Name && row.Object.Mode == identity.TunnelPlain {
@@ -83,7 +91,7 @@ func (p *probesPart) mtuTo(n identity.Node) int {
 
 // unlearnMTU implements links.Config.Unlearn.
 func (p *probesPart) unlearnMTU(n identity.Node, timeout time.Duration) {
-	to := p.encryption.ports.Endpoint(n)
+	to := p.tunnelPorts.Endpoint(n)
 	if !to.IsValid() {
 		return
 	}
@@ -102,7 +110,7 @@ func (p *probesPart) unlearnMTU(n identity.Node, timeout time.Duration) {
 func (p *probesPart) linkDown(cluster string) bool {
 	nodes := p.tables.Nodes
 	for row := range nodes.Prefix(p.tables.DB.ReadTxn(), nodes.ByKey(cluster+"/")) {
-		return row.Object.Path == identity.PathTransit && !p.transit.client.Up(cluster)
+		return row.Object.Path == identity.PathTransit && !p.transit.Up(cluster)
 	}
 	return false
 }

@@ -2,13 +2,16 @@ package agent
 
 import (
 	"context"
+	"net/http"
 	"os"
 	"sync/atomic"
 	"time"
 
 	"causeway/clustermesh/ca/nodecreds"
 	"causeway/identity/pki"
+	"causeway/internal/helmvalues"
 	"causeway/internal/wait"
+	"causeway/kvstore"
 	"causeway/observe/api"
 )
 
@@ -17,9 +20,9 @@ import (
 // [nodecreds.ErrChanged].
 type renewalPart struct {
 	noClose
-	cfg         *Config
-	credentials *credentialsPart
-	store       *storePart
+	cfg     Config
+	renewer *nodecreds.Renewer
+	store   kvstore.Store
 
 	// mode is the cluster's credential mode, once it has been read.
 	mode atomic.Pointer[string]
@@ -28,16 +31,19 @@ type renewalPart struct {
 // Start runs the tasks immediately, because later parts wait for etcd, which may
 // reject the current credential.
 func (p *renewalPart) Start(_ context.Context, r *runner) error {
-	r.api.Credentials = p.status
+	r.api.AddToStatus(func(s *api.Status) { s.Credentials = p.status() })
+	r.api.AddRoute(api.PathCredentials, p.rejectCommand)
+	r.api.AddRoute(api.PathCredentials+"/", p.rejectCommand)
+
 	if p.cfg.nodeCredentials() {
-		r.GoNow(func(ctx context.Context) error { return p.credentials.keeper.Run(ctx, p.store.etcd) })
+		r.GoNow(func(ctx context.Context) error { return p.renewer.Run(ctx, p.store) })
 	}
 	r.GoNow(p.watchMode)
 	return nil
 }
 
 func (p *renewalPart) watchMode(ctx context.Context) error {
-	return nodecreds.WatchMode(ctx, p.store.etcd, func(mode string) error {
+	return nodecreds.WatchMode(ctx, p.store, func(mode string) error {
 		p.mode.Store(&mode)
 		if mode != api.CredentialsMigrating {
 			return nil
@@ -48,9 +54,9 @@ func (p *renewalPart) watchMode(ctx context.Context) error {
 
 // migrate takes this node's next step away from shared credentials.
 func (p *renewalPart) migrate(ctx context.Context) error {
-	for k := p.credentials.keeper; k != nil && ctx.Err() == nil; wait.Sleep(ctx, time.Second) {
+	for k := p.renewer; k != nil && ctx.Err() == nil; wait.Sleep(ctx, time.Second) {
 		if p.cfg.nodeCredentials() {
-			if nodecreds.MarkMigrated(ctx, p.store.etcd, p.cfg.Node.Name) == nil {
+			if nodecreds.MarkMigrated(ctx, p.store, p.cfg.Node.Name) == nil {
 				return nil
 			}
 		} else if k.Renew(ctx) == nil {
@@ -70,4 +76,16 @@ func (p *renewalPart) status() (out api.OwnCredentials) {
 		out.Expires = cert.NotAfter
 	}
 	return out
+}
+
+// rejectCommand explains where nodes' credentials are managed.
+func (p *renewalPart) rejectCommand(w http.ResponseWriter, _ *http.Request) {
+	err := api.Forbidden("a node cannot manage nodes' credentials: " +
+		"run this command with --context, or on a machine that runs clustermesh kvstore")
+	if p.status().Mode == api.CredentialsShared {
+		err = api.Conflict("the nodes of cluster %s share one credential: "+
+			"migrate with %v, or without Kubernetes restart clustermesh kvstore with --node-credentials",
+			p.cfg.Cluster.Name, helmvalues.Option("node-credentials", ""))
+	}
+	api.Answer(w, nil, err)
 }

@@ -7,8 +7,15 @@ import (
 	"path/filepath"
 	"time"
 
+	"causeway/agent/internal/pathcheck"
+	"causeway/agent/internal/peers"
+	"causeway/agent/internal/proxy"
 	"causeway/agent/internal/resets"
+	"causeway/agent/internal/sections"
+	"causeway/agent/internal/services"
 	"causeway/clustermesh/table"
+	"causeway/datapath"
+	"causeway/identity"
 	"causeway/lb/l7/state"
 )
 
@@ -16,26 +23,25 @@ import (
 // active-passive Services after a failback.
 type resetsPart struct {
 	noClose
-	cfg          *Config
-	log          *slog.Logger
-	tables       *table.Tables
-	datapath     *datapathPart
-	node         *nodePart
-	services     *servicesPart
-	gatewayProxy *gatewayProxyPart
-	l7Proxy      *l7ProxyPart
-	store        *storePart
-	pathCheck    *pathCheckPart
+	cfg            Config
+	log            *slog.Logger
+	tables         *table.Tables
+	channels       *peers.Channels
+	bpf            *datapath.Datapath
+	node           identity.Node
+	balancer       *services.Deriver
+	pathCheck      *pathcheck.Checker
+	gatewayProxies *proxy.Proxies
+	podProxies     *proxy.Proxies
 }
 
 func (p *resetsPart) Start(ctx context.Context, r *runner) error {
-	bpf := p.datapath.bpf
-	l7 := p.l7Proxy.proxies
-	gateway := p.gatewayProxy.proxies
+	l7 := p.podProxies
+	gateway := p.gatewayProxies
 	resetter := resets.New(resets.Config{
-		Tables: p.tables, Self: p.node.info.NodeName(), View: p.services.balancer.View,
+		Tables: p.tables, Self: p.node.NodeName(), View: p.balancer.View,
 		File: filepath.Join(p.cfg.StateDir, "outages.json"), Log: p.log,
-		Sockets: bpf.ResetSockets, External: bpf.ResetExternal,
+		Sockets: p.bpf.ResetSockets, External: p.bpf.ResetExternal,
 		Proxies: func(ctx context.Context, outages []state.Outage, counts []int) error {
 			return errors.Join(l7.Reset(ctx, outages, counts), gateway.Reset(ctx, outages, counts))
 		},
@@ -44,12 +50,18 @@ func (p *resetsPart) Start(ctx context.Context, r *runner) error {
 	started := time.Now()
 	failbacks := resets.NewFailbacks(resets.FailbackConfig{
 		Tables: p.tables, Cluster: p.cfg.Cluster.Name, Log: p.log,
-		Synced: func(cluster string) bool { return p.store.synced(true, started) && p.store.channels.Settled(cluster) },
-		Verify: p.pathCheck.checker.Verify, Selects: bpf.Frontends().Selects, Reset: bpf.ResetActive,
+		Synced: func(cluster string) bool {
+			return p.channels.AllUsable(started) && p.channels.Settled(cluster)
+		},
+		Verify: p.pathCheck.Verify, Selects: p.bpf.Frontends().Selects, Reset: p.bpf.ResetActive,
 		Proxies: []resets.ProxyFailback{l7.FailBack, gateway.FailBack},
 	})
 
-	r.api.Resets = func() (dead, failback map[string]uint64) { return resetter.Counts(), failbacks.Counts() }
+	r.api.AddReadings(func(readings *sections.Readings) error {
+		readings.Resets = resetter.Counts()
+		readings.Failbacks = failbacks.Counts()
+		return nil
+	})
 	r.problems.Register(resetter.Problems, failbacks.Problems)
 	r.Go(resetter.Run, failbacks.Run)
 	return nil

@@ -11,6 +11,7 @@ import (
 
 	"causeway/agent/internal/tunnels"
 	"causeway/datapath"
+	"causeway/identity"
 	"causeway/tunnel/host"
 	"causeway/tunnel/transit"
 	"causeway/tunnel/underlay"
@@ -19,26 +20,33 @@ import (
 // underlayPart finds the interface between nodes, and derives the pod MTUs from it.
 type underlayPart struct {
 	noClose
-	cfg        *Config
-	log        *slog.Logger
-	nodeNumber *nodeNumberPart
+	cfg  Config
+	log  *slog.Logger
+	self identity.Node
 
+	underlayLink
+}
+
+// underlayLink describes the interface between nodes.
+type underlayLink struct {
 	index int
 	// linkMTU is the interface's MTU, which may exceed mtu.Underlay.
 	linkMTU int
 	mtu     tunnels.MTUs
+	// otherAddress is node.otherAddress, if an interface has it.
+	otherAddress netip.Addr
 }
 
 func (p *underlayPart) Start(_ context.Context, r *runner) (err error) {
 	node := p.cfg.Node.Address
-	self := p.nodeNumber.self()
 	if p.index, p.linkMTU, err = underlay.FindUnderlay(node); err != nil {
 		return cmp.Or(datapath.Check(host.ProbeNftables), err) // report an unsupported machine first
 	}
 	if other := p.cfg.Node.OtherAddress; other.IsValid() {
 		if _, _, err := underlay.FindUnderlay(other); err != nil {
 			p.log.Warn("ignoring the node's address in the other IP family", "address", other, "error", err)
-			p.cfg.Node.OtherAddress = netip.Addr{}
+		} else {
+			p.otherAddress = other
 		}
 	}
 
@@ -49,8 +57,8 @@ func (p *underlayPart) Start(_ context.Context, r *runner) (err error) {
 	// The setting overrides the uplinks, of which the narrowest may carry no traffic between nodes.
 	p.mtu.Underlay = min(p.linkMTU, cmp.Or(p.cfg.Node.MTU, wireMTU))
 	p.mtu.Plain = underlay.PodMTU(p.mtu.Underlay, node)
-	p.mtu.Encrypted = underlay.EncryptedPodMTU(p.mtu.Underlay, node, self.TunnelAddress(0))
-	p.mtu.Transit = underlay.EncryptedPodMTU(p.mtu.Underlay-transit.Overhead, node, self.TunnelAddress(0))
+	p.mtu.Encrypted = underlay.EncryptedPodMTU(p.mtu.Underlay, node, p.self.TunnelAddress(0))
+	p.mtu.Transit = underlay.EncryptedPodMTU(p.mtu.Underlay-transit.Overhead, node, p.self.TunnelAddress(0))
 	r.Go(p.watchCarrier)
 	return nil
 }

@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"net/http"
 
+	"causeway/clustermesh"
 	"causeway/internal/wait"
 	"causeway/observe/api"
 )
@@ -14,18 +15,18 @@ import (
 // a new agent takes it back.
 type uninstallPart struct {
 	noClose
-	log  *slog.Logger
-	node *nodePart
+	log *slog.Logger
+	own *clustermesh.Own
 }
 
 func (p *uninstallPart) Start(_ context.Context, r *runner) error {
-	r.api.AddRoute("POST "+api.PathUninstall, p)
+	r.api.AddRoute("POST "+api.PathUninstall, p.serveUninstall)
 	return nil
 }
 
-func (p *uninstallPart) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (p *uninstallPart) serveUninstall(w http.ResponseWriter, r *http.Request) {
 	p.log.Info("telling the peers that this node is being uninstalled")
-	p.node.own.SetUninstalled(r.Context())
+	p.own.SetUninstalled(r.Context())
 
 	wait.Sleep(r.Context(), minShutdownWait)
 	api.Answer(w, struct{}{}, nil)

@@ -12,11 +12,16 @@ import (
 	"path/filepath"
 	"strings"
 
+	"causeway/agent/internal/peers"
+	"causeway/agent/internal/sections"
+	"causeway/agent/internal/services"
 	"causeway/agent/internal/statefile"
 	"causeway/agent/internal/workloads"
 	"causeway/clustermesh/table"
+	"causeway/identity"
 	"causeway/identity/nodeapi"
 	"causeway/identity/spiffe/svid"
+	"causeway/k8s/watch"
 	"causeway/kvstore"
 	"causeway/observe/api"
 )
@@ -29,13 +34,15 @@ const svidDirSuffix = ".svids"
 // no Kubernetes, it also runs this agent's issuer.
 type workloadIdentityPart struct {
 	noClose
-	cfg         *Config
-	log         *slog.Logger
-	tables      *table.Tables
-	credentials *credentialsPart
-	store       *storePart
-	services    *servicesPart
-	kubernetes  *kubernetesPart
+	cfg        Config
+	log        *slog.Logger
+	tables     *table.Tables
+	nodeAPI    *nodeapi.Client
+	store      kvstore.Store
+	channels   *peers.Channels
+	node       identity.Node
+	balancer   *services.Deriver
+	kubernetes *watch.Source
 
 	// server is nil unless workload identity is enabled.
 	server *workloads.Server
@@ -47,7 +54,6 @@ func (p *workloadIdentityPart) Start(_ context.Context, r *runner) error {
 		Cluster: p.cfg.Cluster.Name, Mesh: p.cfg.Gossip.Mesh, Peers: p.peerStores, Log: p.log,
 		KeyDir: p.cfg.Socket + svidDirSuffix, BundleFile: filepath.Join(p.cfg.StateDir, "trust-bundles.json"),
 	}
-	r.api.WorkloadIdentity = p.status
 	if !p.cfg.WorkloadIdentity.Enabled {
 		// The handlers of a nil server respond that the feature is disabled.
 		r.api.AddRoutes(p.server.Handle)
@@ -60,15 +66,15 @@ func (p *workloadIdentityPart) Start(_ context.Context, r *runner) error {
 		return err
 	}
 	cfg.CSI, cfg.Socket, cfg.Processes = p.cfg.csiConfig(), p.cfg.WorkloadSocket.Path, processes
-	cfg.Listen = p.cfg.workloadAPIAddresses()
-	p.services.balancer.Reserve(cfg.Listen)
+	cfg.Listen = p.cfg.workloadAPIAddresses(p.node)
+	p.balancer.Reserve(cfg.Listen)
 	switch {
-	case p.kubernetes.source != nil:
-		cfg.Authority = svid.Remote(p.credentials.nodeAPI)
-		cfg.NamesEndpoint = p.kubernetes.source.PodNamesWorkloadAPI
+	case p.kubernetes != nil:
+		cfg.Authority = svid.Remote(p.nodeAPI)
+		cfg.NamesEndpoint = p.kubernetes.PodNamesWorkloadAPI
 	case p.cfg.nodeCredentials():
-		cfg.Authority = signByAddress{svid.Remote(p.credentials.nodeAPI), p.tables}
-		cfg.Rotate = (&svid.EtcdStore{Etcd: p.store.etcd}).RequestRotation
+		cfg.Authority = signByAddress{svid.Remote(p.nodeAPI), p.tables}
+		cfg.Rotate = (&svid.EtcdStore{Etcd: p.store}).RequestRotation
 	default:
 		if err := p.setupIssuer(&cfg, r); err != nil {
 			return err
@@ -77,6 +83,11 @@ func (p *workloadIdentityPart) Start(_ context.Context, r *runner) error {
 	p.server = workloads.New(cfg)
 	r.problems.Register(p.server.Problems)
 	r.api.AddRoutes(p.server.Handle)
+	r.api.AddToStatus(func(s *api.Status) { s.Federated = p.server.Status().Federated })
+	r.api.AddReadings(func(readings *sections.Readings) error {
+		readings.Workloads = new(p.server.Status())
+		return nil
+	})
 	r.Go(p.server.Run)
 	return nil
 }
@@ -86,12 +97,12 @@ func (p *workloadIdentityPart) setupIssuer(cfg *workloads.Config, r *runner) err
 	if err != nil {
 		return err
 	}
-	store := &svid.EtcdStore{Etcd: p.store.etcd, Cluster: cfg.Cluster}
+	store := &svid.EtcdStore{Etcd: p.store, Cluster: cfg.Cluster}
 	jwt, err := p.cfg.jwtConfig()
 	if err != nil {
 		return err
 	}
-	jwt.Store = &svid.EtcdJWTStore{Etcd: p.store.etcd, Cluster: cfg.Cluster}
+	jwt.Store = &svid.EtcdJWTStore{Etcd: p.store, Cluster: cfg.Cluster}
 	issuer, err := svid.NewIssuer(svid.Config{
 		JWT:         jwt,
 		TrustDomain: cmp.Or(p.cfg.WorkloadIdentity.TrustDomain, svid.TrustDomain(cfg.Cluster, cfg.Mesh)),
@@ -115,18 +126,10 @@ func (p *workloadIdentityPart) setupIssuer(cfg *workloads.Config, r *runner) err
 
 func (p *workloadIdentityPart) peerStores() map[string]kvstore.Store {
 	stores := map[string]kvstore.Store{}
-	for _, c := range p.store.channels.OfPeers() {
+	for _, c := range p.channels.OfPeers() {
 		stores[c.Cluster] = c.Store
 	}
 	return stores
-}
-
-// status is nil while workload identity is disabled.
-func (p *workloadIdentityPart) status() *api.WorkloadIdentity {
-	if p.server == nil {
-		return nil
-	}
-	return new(p.server.Status())
 }
 
 // signByAddress asks for SVIDs without Kubernetes, where the CA holder finds a pod
@@ -187,8 +190,8 @@ func (c *Config) checkWorkloadIdentity() error {
 // workloadAPIAddresses returns where the Workload API listens for TCP, if it does.
 // Clients do not authenticate it, so a Service, host port or Gateway at one of
 // these addresses could give them a forged trust bundle.
-func (c *Config) workloadAPIAddresses() (all []netip.AddrPort) {
-	for _, ip := range []netip.Addr{c.Node.Address, c.Node.OtherAddress} {
+func (c *Config) workloadAPIAddresses(node identity.Node) (all []netip.AddrPort) {
+	for _, ip := range []netip.Addr{node.Address, node.OtherAddress} {
 		if c.WorkloadIdentity.Enabled && !c.Cluster.Chained && ip.IsValid() {
 			all = append(all, netip.AddrPortFrom(ip, cmp.Or(c.WorkloadIdentity.Port, workloads.DefaultPort)))
 		}

@@ -103,18 +103,6 @@ func (b *bed) start(node string) *agent {
 	r := New(Config{
 		Tables: b.tables, Self: identity.NodeName{Cluster: "east", Node: node}, File: filepath.Join(b.dir, node),
 		View: b.deriver.View, Now: time.Now, Log: slog.New(slog.DiscardHandler),
-		Proxied: func() map[lb.PortKey]*api.Serving {
-			b.mu.Lock()
-			defer b.mu.Unlock()
-			reports := map[lb.PortKey]*api.Serving{}
-			maps.Copy(reports, b.proxied)
-			return reports
-		},
-		ProxyFailing: func() bool {
-			b.mu.Lock()
-			defer b.mu.Unlock()
-			return len(b.proxied) > 0
-		},
 		Announce: func(e api.Event) {
 			b.mu.Lock()
 			defer b.mu.Unlock()
@@ -122,9 +110,24 @@ func (b *bed) start(node string) *agent {
 		},
 	})
 
+	proxies := Proxies{
+		Shares: func() map[lb.PortKey]*api.Serving {
+			b.mu.Lock()
+			defer b.mu.Unlock()
+			reports := map[lb.PortKey]*api.Serving{}
+			maps.Copy(reports, b.proxied)
+			return reports
+		},
+		Failing: func() bool {
+			b.mu.Lock()
+			defer b.mu.Unlock()
+			return len(b.proxied) > 0
+		},
+	}
+
 	ctx, cancel := context.WithCancel(b.Context())
 	done := make(chan error, 1)
-	go func() { done <- r.Run(ctx) }()
+	go func() { done <- r.Run(ctx, proxies) }()
 	stop := sync.OnceFunc(func() {
 		cancel()
 		if err := <-done; err != nil {
@@ -144,7 +147,7 @@ func (a *agent) want(messages ...string) {
 	a.t.Helper()
 	time.Sleep(time.Minute)
 	var got []string
-	for _, e := range a.Testimony(0).Events[a.read:] {
+	for _, e := range a.NodeEvents(0).Events[a.read:] {
 		got = append(got, lateSecond.ReplaceAllString(e.Describe(), "m0s"))
 	}
 	a.read += len(got)
@@ -415,12 +418,12 @@ func TestHundredNodesDoNotFloodKubernetes(t *testing.T) {
 			}
 			time.Sleep(quietTime + time.Minute)
 
-			var testimonies []Testimony
+			var ofNodes []NodeEvents
 			for _, a := range agents[:5] {
-				testimonies = append(testimonies, a.Testimony(0))
+				ofNodes = append(ofNodes, a.NodeEvents(0))
 			}
 			var kinds []string
-			for _, e := range Merge(testimonies, time.Now()) {
+			for _, e := range Merge(ofNodes, time.Now()) {
 				kinds = append(kinds, string(e.Kind))
 			}
 			b.wantAnnounced(strings.Join(kinds, " "))
