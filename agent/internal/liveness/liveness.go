@@ -41,7 +41,6 @@ type Writer struct {
 	// onAccused, if non-nil, receives the nodes to verify after each report of gossip.
 	onAccused func(pathcheck.Accusations)
 
-	mu      sync.Mutex
 	failure problem.Failure // of writing the tables
 }
 

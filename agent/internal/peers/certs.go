@@ -42,7 +42,6 @@ type Certs struct {
 
 	renewing sync.Mutex // serializes writes to the files
 
-	mu      sync.Mutex
 	renewal problem.Failure // of this node's certificate
 }
 
