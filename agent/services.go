@@ -51,7 +51,7 @@ func (p *servicesPart) Start(ctx context.Context, r *runner) error {
 		return err
 	}
 	p.protectL7()
-	p.upkeep.Add(p.watch)
+	p.upkeep.AddFirst(p.watch) // A round ends early while the VXLAN device cannot be restored.
 	if p.cilium.sharesPorts {
 		p.balancer.ServePeerPorts()
 	}
