@@ -12,8 +12,6 @@ import (
 	"time"
 
 	"causeway/internal/dev/testenv"
-	"causeway/lb/l7/internal/balance"
-	"causeway/lb/l7/state"
 )
 
 // A backend sees its client disconnect as promptly as without a proxy.
@@ -107,20 +105,20 @@ func TestHalfClosed(t *testing.T) {
 // A policy may drop the proxy's SYNs until after the client has given up.
 func TestRequestIsNotSentAfterItsClientGaveUp(t *testing.T) {
 	for _, leaves := range []bool{true, false} {
+		closed := make(chan struct{})
+		slowNetwork := func(s *settings) {
+			s.beforeDial = func() {
+				<-time.After(slowConnect)
+				<-closed
+			}
+		}
+
 		arrived := make(chan bool, 1)
-		p := start(t, nil, listen(t, func(c net.Conn) {
+		p := start(t, slowNetwork, listen(t, func(c net.Conn) {
 			_, err := http.ReadRequest(bufio.NewReader(c))
 			arrived <- err == nil
 			io.WriteString(c, "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok")
 		}))
-
-		dial := p.env.Dial
-		closed := make(chan struct{})
-		p.env.Dial = func(ctx context.Context, e *balance.Endpoint, pod state.Client) (net.Conn, error) {
-			<-time.After(slowConnect) // the network's delay
-			<-closed
-			return dial(ctx, e, pod)
-		}
 
 		c := p.dial(t)
 		io.WriteString(c, "POST / HTTP/1.1\r\nHost: a\r\n\r\n")

@@ -137,6 +137,8 @@ type proxy struct {
 type settings struct {
 	limits  exchange.Limits
 	options lb.L7Options
+	// beforeDial, if not nil, delays each connection to a backend.
+	beforeDial func()
 }
 
 func target(a netip.AddrPort) lb.TargetKey {
@@ -163,6 +165,9 @@ func start(t testing.TB, change func(*settings), backends ...netip.AddrPort) *pr
 	p.port = p.table.Ports()[0]
 	p.env = &exchange.Env{
 		Dial: func(ctx context.Context, e *balance.Endpoint, _ state.Client) (net.Conn, error) {
+			if s.beforeDial != nil {
+				s.beforeDial()
+			}
 			var d net.Dialer
 			return d.DialContext(ctx, "tcp", e.Address().String())
 		},
