@@ -5,9 +5,9 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
-	"testing/synctest"
 	"time"
 
+	"causeway/internal/dev/testenv/bubble"
 	"causeway/internal/helmvalues"
 )
 
@@ -28,7 +28,7 @@ func TestRemedyFollowsAHandoverToHelm(t *testing.T) {
 }
 
 func TestFailureBeginsWithItsFirstAttempt(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		var f Failure
 		describe := func(err error) Problem { return New(Listen, "%v", err) }
 
@@ -53,7 +53,7 @@ func TestFailureBeginsWithItsFirstAttempt(t *testing.T) {
 }
 
 func TestLatestDatesEachSubject(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		var l Latest
 		began := time.Now()
 		l.Set(New(Gateway, "1 port is taken").About(Object, "old"), New(Gateway, "gone").About(Object, "gone"))

@@ -2,15 +2,15 @@ package problems
 
 import (
 	"testing"
-	"testing/synctest"
 	"time"
 
+	"causeway/internal/dev/testenv/bubble"
 	"causeway/internal/problem"
 	"causeway/observe/api"
 )
 
 func TestProblemsAreDatedOnlyIfTheirStartWasSeen(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		var found problem.List
 		table := new(Table)
 		table.Register(func() problem.List { return found })
@@ -50,7 +50,7 @@ func TestProblemsAreDatedOnlyIfTheirStartWasSeen(t *testing.T) {
 }
 
 func TestPeersStateIsDatedFromItsChange(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		table := new(Table)
 		seen := func(pause time.Duration, state string) time.Time {
 			time.Sleep(pause)

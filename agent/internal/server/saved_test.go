@@ -8,9 +8,9 @@ import (
 	"path/filepath"
 	"regexp"
 	"testing"
-	"testing/synctest"
 	"time"
 
+	"causeway/internal/dev/testenv/bubble"
 	"causeway/internal/helmvalues"
 	"causeway/observe/api"
 )
@@ -29,7 +29,7 @@ func TestStatusKeepsItsSavedFields(t *testing.T) {
 			}
 
 			var body []byte
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
 				n := newFaultyNode(t)
 				inject(n)
 				_, body = get(t, newHandler(n.Server), "GET", api.PathStatus)
