@@ -2,6 +2,7 @@ package datapath
 
 import (
 	"errors"
+	"iter"
 	"maps"
 	"net/netip"
 
@@ -26,8 +27,13 @@ func (f Fences) Add(ip netip.Addr) error {
 }
 
 // AddInherited fences the IPs of synced clusters that have an entry from the previous agent
-// which no Update has confirmed.
-func (f Fences) AddInherited(synced func(identity.ClusterID) bool) error {
+// and are not desired. A desired one may only be waiting for its Update.
+func (f Fences) AddInherited(desired iter.Seq[identity.Address], synced func(identity.ClusterID) bool) error {
+	keep := make(map[bpfAddressKey]bool)
+	for a := range desired {
+		keep[toPrefixKey(a.Prefix)] = true
+	}
+
 	m := f.d.addresses
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -37,7 +43,7 @@ func (f Fences) AddInherited(synced func(identity.ClusterID) bool) error {
 
 	for key, owner := range m.inherited {
 		prefix := key.prefix()
-		if !prefix.IsSingleIP() || !synced(owner) {
+		if keep[key] || !prefix.IsSingleIP() || !synced(owner) {
 			continue
 		}
 		if err := f.Add(prefix.Addr()); err != nil {

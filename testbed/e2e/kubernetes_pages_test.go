@@ -102,8 +102,9 @@ func (k *kube) tryKubectlOfPages() {
 				"PATH="+k.bed.BinDir()+":"+os.Getenv("PATH"), "KUBE_EDITOR=true")
 			out, err := cmd.CombinedOutput()
 			// Helm users create objects that the CLI has already created here. A Peering
-			// would change the mesh; TestKubernetesGitOps covers those.
+			// would change the mesh; TestKubernetesGitOps covers those. NODE is a placeholder.
 			if err != nil && !strings.Contains(string(out), "already exists") &&
+				!strings.Contains(string(out), `nodes "NODE" not found`) &&
 				!strings.Contains(string(out), `peerings.causeway.io "west" not found`) {
 				k.Errorf("%s: %s: %v\n%s", page, command, err, out)
 			}

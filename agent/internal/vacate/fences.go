@@ -2,6 +2,7 @@ package vacate
 
 import (
 	"context"
+	"iter"
 	"net/netip"
 	"time"
 
@@ -24,7 +25,7 @@ type Proxies interface {
 type Fences interface {
 	Add(netip.Addr) error
 	// AddInherited adds the IPs whose entries a prune would remove.
-	AddInherited(synced func(identity.ClusterID) bool) error
+	AddInherited(desired iter.Seq[identity.Address], synced func(identity.ClusterID) bool) error
 	Clear() error
 }
 

@@ -295,10 +295,7 @@ func (g *Guard) release(ctx context.Context) (remain bool, _ error) {
 		}
 	}
 	if prune != nil && g.prune == prune {
-		if !current {
-			g.noteFence(g.cfg.Fences.AddInherited(prune.synced))
-		}
-		err = errors.Join(err, g.applyPrune(ctx, before))
+		err = errors.Join(err, g.applyPrune(ctx, before, current))
 	}
 	return len(g.held) > 0 || g.prune != nil, err
 }
@@ -338,7 +335,7 @@ func (g *Guard) apply(ctx context.Context, c *change, before statedb.ReadTxn, pr
 
 // applyPrune spares the addresses that were deleted since the flush began, whose backends
 // may remain. The caller must hold mu.
-func (g *Guard) applyPrune(ctx context.Context, before statedb.ReadTxn) error {
+func (g *Guard) applyPrune(ctx context.Context, before statedb.ReadTxn, proxiesCurrent bool) error {
 	t := g.cfg.Tables
 	desired := func(yield func(identity.Address) bool) {
 		for _, c := range g.held {
@@ -355,6 +352,9 @@ func (g *Guard) applyPrune(ctx context.Context, before statedb.ReadTxn) error {
 		}
 	}
 
+	if !proxiesCurrent {
+		g.noteFence(g.cfg.Fences.AddInherited(desired, g.prune.synced))
+	}
 	if err := g.cfg.Addresses.Prune(ctx, desired, g.prune.synced); err != nil {
 		return err
 	}

@@ -102,7 +102,12 @@ func (n *node) Add(netip.Addr) error {
 	return nil
 }
 
-func (n *node) AddInherited(func(identity.ClusterID) bool) error { return n.Add(backend.Address) }
+func (n *node) AddInherited(desired iter.Seq[identity.Address], _ func(identity.ClusterID) bool) error {
+	for range desired {
+		return nil
+	}
+	return n.Add(backend.Address)
+}
 
 func (n *node) Clear() error {
 	n.fenced.Store(false)
