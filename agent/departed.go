@@ -63,9 +63,11 @@ func (p *departedPart) removeDeleted(ctx context.Context) error {
 			if has, err := p.kubernetes.HasNode(ctx, n.Name); err != nil || has {
 				continue
 			}
-			if err := p.forgetNode(ctx, n.Name); err == nil {
-				p.log.Info("removed a node whose Node object was deleted", "node", n.Name)
+			if err := p.forgetNode(ctx, n.Name); err != nil {
+				p.log.Debug("cannot remove a node whose Node object was deleted", "node", n.Name, "error", err)
+				continue
 			}
+			p.log.Info("removed a node whose Node object was deleted", "node", n.Name)
 		}
 	}
 }
@@ -102,7 +104,7 @@ func (p *departedPart) forgetNode(ctx context.Context, name string) error {
 	var err error
 	switch {
 	case !p.cfg.nodeCredentials():
-		err = p.store.Evict(ctx, identity.NodeKey(of.Cluster, name))
+		err = nodecreds.EvictNode(ctx, p.store, of.Cluster, name)
 	case p.kubernetes != nil:
 		err = nodecreds.Client{API: p.nodeAPI}.Forget(ctx, name)
 	default:

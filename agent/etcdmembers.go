@@ -19,6 +19,8 @@ const (
 	reportTTL     = time.Second
 	reportRetry   = 30 * time.Second
 	reportTimeout = time.Second
+	// reportMaxAge is the age at which it is ignored. It covers the wait for the peers' reports.
+	reportMaxAge = 5 * time.Second
 )
 
 // reportMembers adds the controller's report on etcd's members to the status. It is
@@ -38,20 +40,37 @@ func (p *etcdPart) reportMembers(ctx context.Context, r *runner) error {
 	if err != nil {
 		return err
 	}
-	var mu sync.Mutex
-	var report plan.Report
-	var expires time.Time
+
+	var (
+		mu     sync.Mutex
+		report plan.Report
+		// read is when the report was read, and expires when it is read again.
+		read, expires time.Time
+	)
+	r.api.AddRefresh(func() {
+		mu.Lock()
+		defer mu.Unlock()
+		if time.Now().Before(expires) {
+			return
+		}
+
+		ctx, cancel := context.WithTimeout(ctx, reportTimeout)
+		defer cancel()
+		stored, _ := client.Record(ctx) // Status reports an unavailable API server.
+		read = time.Now()
+		report = plan.Report{}
+		expires = read.Add(reportRetry)
+		if stored != nil {
+			report = stored.Report
+			expires = read.Add(reportTTL)
+		}
+	})
+
 	r.problems.RegisterSection(problems.EtcdMembers, func(s *api.Status) problem.List {
 		mu.Lock()
 		defer mu.Unlock()
-		if time.Now().After(expires) {
-			ctx, cancel := context.WithTimeout(ctx, reportTimeout)
-			defer cancel()
-			stored, _ := client.Record(ctx) // Status reports an unavailable API server.
-			report, expires = (plan.Report{}), time.Now().Add(reportRetry)
-			if stored != nil {
-				report, expires = stored.Report, time.Now().Add(reportTTL)
-			}
+		if time.Since(read) > reportMaxAge {
+			return nil
 		}
 		return problems.OfEtcdMembers(s, report)
 	})

@@ -57,6 +57,8 @@ type flowsPart struct {
 
 	// transport reaches other agents, through the service that also delivers their queries.
 	transport callback[flowTransport]
+	// serviceViews answers their polls for the Services.
+	serviceViews callback[func() []api.ServiceView]
 
 	// buffer is nil if flows are off.
 	buffer *flow.Store
@@ -73,7 +75,7 @@ type flowTransport interface {
 }
 
 func (p *flowsPart) Start(_ context.Context, r *runner) error {
-	r.require(&p.transport)
+	r.require(&p.transport, &p.serviceViews)
 
 	name := p.cfg.Cluster.Name + "/" + p.cfg.Node.Name
 	if p.cfg.Flows.On() {
@@ -89,6 +91,7 @@ func (p *flowsPart) Start(_ context.Context, r *runner) error {
 	r.api.AddToBundle(p.addFailures)
 	r.api.AddRoutes(func(mux *http.ServeMux) { api.HandleObserver(mux, p.observer) })
 	r.api.AddRoutes(p.mesh.Handle)
+	r.api.AddClusterRoutes(func(mux *http.ServeMux) { sections.ListCluster(mux, api.PathStatus, p.mesh.Status) })
 	return nil
 }
 
@@ -116,6 +119,9 @@ func (p *flowsPart) newFanout(store *flow.Store) *fanout.Mesh {
 		RTT:       func(peer string) time.Duration { return p.transport.get().RTT(peer) },
 		Transport: func() fanout.Transport { return p.transport.get() },
 
+		Status:       p.server.Status,
+		ServiceViews: func() []api.ServiceView { return p.serviceViews.get()() },
+
 		History:     p.history.NodeEvents,
 		Unreachable: p.unreachable,
 	})
@@ -140,7 +146,7 @@ func (p *flowsPart) nodes(cluster string) (nodes []fanout.Node) {
 		}
 		node := fanout.Node{
 			Name: n.Name, Endpoint: netip.AddrPortFrom(n.OwnAddress(), p.cfg.Peering.Port),
-			OtherAddress: n.OtherAddress,
+			OtherAddress: n.OtherAddress, Version: n.AgentVersion(),
 		}
 		if n.Path.Indirect() {
 			node.AddressAliases = n.AddressAliases()
@@ -148,9 +154,11 @@ func (p *flowsPart) nodes(cluster string) (nodes []fanout.Node) {
 		if n.Numbered() {
 			node.PodSides = n.PodSides()
 		}
-		if liveness, _, ok := p.tables.Liveness.Get(txn, p.tables.Liveness.ByKey(n.NodeName().String())); ok &&
-			liveness.Object.State == identity.NodeDead {
-			node.Down = "the node is dead; see clustermesh members"
+		if liveness, _, ok := p.tables.Liveness.Get(txn, p.tables.Liveness.ByKey(n.NodeName().String())); ok {
+			node.Left = liveness.Object.State == identity.NodeLeft
+			if liveness.Object.State == identity.NodeDead {
+				node.Down = "the node is dead; see clustermesh members"
+			}
 		}
 		nodes = append(nodes, node)
 	}

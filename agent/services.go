@@ -8,6 +8,7 @@ import (
 	"github.com/cilium/statedb"
 
 	"causeway/agent/internal/external"
+	"causeway/agent/internal/fanout"
 	gatewayrows "causeway/agent/internal/gateway/rows"
 	"causeway/agent/internal/peers"
 	"causeway/agent/internal/proxy"
@@ -21,6 +22,7 @@ import (
 	"causeway/internal/cilium"
 	"causeway/kvstore"
 	"causeway/lb"
+	"causeway/observe/api"
 	"causeway/tunnel/host"
 	"causeway/tunnel/upkeep"
 )
@@ -162,6 +164,9 @@ type serviceAPIPart struct {
 	paths     serviceapi.Paths
 	proxyView *proxy.View
 	peers     *peers.Peers
+	fanout    *fanout.Mesh
+
+	serviceViews *callback[func() []api.ServiceView]
 }
 
 func (p *serviceAPIPart) Start(_ context.Context, r *runner) error {
@@ -179,5 +184,7 @@ func (p *serviceAPIPart) Start(_ context.Context, r *runner) error {
 	}
 
 	serviceAPI.Register(&r.api)
+	serviceAPI.RegisterCluster(&r.api, p.fanout.ServiceViews)
+	p.serviceViews.set(serviceAPI.Views)
 	return nil
 }

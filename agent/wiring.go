@@ -362,6 +362,7 @@ func wire(r *runner, cfg Config, log *slog.Logger, clock wallclock.Clock, tables
 	start(r, &serviceAPIPart{
 		tables: tables, bpf: datapath.bpf, node: node.info, external: node.external, declarer: services.declarer,
 		exporter: export.exporter, paths: outages, proxyView: l7Proxy.view, peers: peers.watches,
+		fanout: flows.mesh, serviceViews: &flows.serviceViews,
 	})
 	start(r, &peerAPIPart{
 		clock: clock, tables: tables, channels: stores.channels, transit: transit.client, node: node.info,

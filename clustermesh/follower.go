@@ -321,6 +321,10 @@ func (f *Follower) apply(batch kvstore.Batch) {
 			f.versions.observeSkipped(c.Key, c.skipped, time.Now())
 		}
 
+		if c.Kind == kvstore.EventDelete && !lost && !batch.Listed && f.scope.info != nil {
+			f.loss.dismiss(txn, c.Key)
+		}
+
 		switch {
 		case c.Kind == kvstore.EventPut && !f.versions.observePut(c.Key, c.Value):
 			// Gossip has already withdrawn the entry, and etcd will follow.

@@ -17,7 +17,8 @@ import (
 
 // When etcd loses its data, the missing entries stay in the tables as orphans,
 // because their owners usually still run. An orphan goes when its owner has
-// published without it, or when a new machine shows that the owner is gone.
+// published without it, when a new machine shows that the owner is gone, or when
+// the owner is forgotten.
 
 const (
 	// orphanGrace is how long a node's missing entries are kept after it has published
@@ -210,6 +211,26 @@ func (l *dataLoss) missingRivals(txn statedb.ReadTxn, node identity.Node) (names
 		}
 	}
 	return names
+}
+
+// dismiss removes a lost node if a deleted key is its sync marker. etcd cannot report the
+// deletion of entries that it lacks, so whoever forgets the node writes and deletes that key.
+func (l *dataLoss) dismiss(txn statedb.WriteTxn, key string) {
+	f := l.f
+	name, isMarker := strings.CutPrefix(key, identity.SyncedPrefix(f.Cluster))
+	if !isMarker {
+		return
+	}
+	if _, orphaned := l.orphans[identity.NodeKey(f.Cluster, name)]; !orphaned {
+		return
+	}
+
+	// A node that is running has only not registered again yet.
+	node := identity.NodeName{Cluster: f.Cluster, Node: name}
+	liveness, _, known := f.Tables.Liveness.Get(txn, f.Tables.Liveness.ByKey(node.String()))
+	if !known || liveness.Object.State != identity.NodeAlive {
+		l.dropMachine(txn, name, time.Now())
+	}
 }
 
 // finishBatch removes the orphans of replaced machines, which a listing has last.

@@ -146,7 +146,10 @@ func (f evidence) confirmed(t Timing) bool {
 func (f evidence) silenceReason() string {
 	others := "no other node could check"
 	if f.Available > 0 {
-		others = fmt.Sprintf("%d more got no response either", len(f.Others))
+		others = fmt.Sprintf("%d other nodes got no response either", len(f.Others))
+		if len(f.Others) == 1 {
+			others = "1 other node got no response either"
+		}
 	}
 	return fmt.Sprintf("no response from its agent or datapath for %.1f s; %s", f.Silence.Seconds(), others)
 }

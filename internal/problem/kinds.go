@@ -55,6 +55,8 @@ const (
 	Unsupported = "unsupported-version"
 	// NodeCIDR is a node to which the controller cannot give a usable pod CIDR.
 	NodeCIDR = "node-cidr"
+	// Unknown is a node that has not answered, or a peer that has not been heard from yet.
+	Unknown = "state-unknown"
 	// Other describes the IDs that this release does not know.
 	Other = "other"
 
@@ -323,6 +325,10 @@ var kinds = map[string]Kind{
 	TransitDegraded: {
 		Title: "Transit is degraded", Command: "peers", OfMesh: true,
 		Advice: "Check the transit nodes, and that UDP passes.",
+	},
+	Unknown: {
+		Title: "The state of a node or a peer is unknown", Command: "status", OfMesh: true,
+		Advice: "If it persists, check that node's agent and its peering port.",
 	},
 	UnknownField: {
 		Title: "A gateway object has an unknown field", Command: "status",

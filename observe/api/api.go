@@ -2,7 +2,8 @@
 // a client for it.
 //
 // The API is HTTP with JSON bodies. With ?watch=true, a list endpoint streams
-// the full list after every change, as one JSON document per line.
+// the full list after every change, as one JSON document per line. With
+// ?scope=cluster, the status and the Services cover all nodes of the cluster.
 package api
 
 import (
@@ -176,6 +177,10 @@ type Service struct {
 	Stale []StaleBackend `json:"stale,omitempty"`
 	// Routed has the shares of the requests that routes send to a global Service.
 	Routed []RoutedShares `json:"routed,omitempty"`
+	// Views and Unanswered are set for a whole cluster. The worst view of each port comes
+	// first. Unanswered are the nodes whose views are unknown.
+	Views      []ServiceView `json:"views,omitempty"`
+	Unanswered SomeNodes     `json:"unanswered,omitzero"`
 }
 
 // StaleBackend is a listed backend that gets no connections.
@@ -286,6 +291,9 @@ type Status struct {
 	// those that have failed over. They do not affect OK. MoreServices counts those left out.
 	Services     []Event `json:"services,omitempty"`
 	MoreServices int     `json:"moreServices,omitempty"`
+	// Findings is set in a cluster's status. The fields above and the states of Peers then
+	// cover all of its nodes. The others describe the node that was asked.
+	Findings *Findings `json:"findings,omitempty"`
 
 	Version   string             `json:"version"`
 	Cluster   string             `json:"cluster"`

@@ -45,7 +45,10 @@ const (
 type Client struct {
 	socket string
 	prefix string // of every path
-	http   *http.Client
+	// wholeCluster is set by ForCluster.
+	wholeCluster bool
+
+	http *http.Client
 	// slowHTTP is like http without responseHeaderTimeout, for requests that wait for
 	// other clusters. Only the caller's context limits them.
 	slowHTTP *http.Client
@@ -88,7 +91,7 @@ func (c *Client) Close() {
 
 // Status returns the agent's status.
 func (c *Client) Status(ctx context.Context) (*Status, error) {
-	return get[*Status](ctx, c, PathStatus)
+	return get[*Status](ctx, c, c.scoped(PathStatus, url.Values{}))
 }
 
 // Nodes returns the known nodes of all clusters.
@@ -111,7 +114,7 @@ func (c *Client) Addresses(ctx context.Context) ([]Address, error) {
 
 // Services returns this node's view of the services, merged across clusters.
 func (c *Client) Services(ctx context.Context) ([]Service, error) {
-	return get[[]Service](ctx, c, PathServices)
+	return get[[]Service](ctx, c, c.scoped(PathServices, url.Values{}))
 }
 
 // BPFLB returns the frontends and backends that are in the kernel.
@@ -279,7 +282,7 @@ func (c *Client) send(ctx context.Context, method, path string, in, out any) err
 func watch[T any](ctx context.Context, c *Client, path string) iter.Seq2[T, error] {
 	return func(yield func(T, error) bool) {
 		var zero T
-		resp, err := c.open(ctx, http.MethodGet, path+"?watch=true", "", nil)
+		resp, err := c.open(ctx, http.MethodGet, c.scoped(path, url.Values{"watch": {"true"}}), "", nil)
 		if err != nil {
 			yield(zero, err)
 			return

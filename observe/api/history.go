@@ -68,6 +68,7 @@ type Event struct {
 	// Late is true if the change happened before At, while the agent was not running.
 	Late bool `json:"late,omitempty"`
 	// OnlyAt names the one node that saw the change, if others of its cluster did not.
+	// In a cluster's status, it can list several.
 	OnlyAt string `json:"onlyAt,omitempty"`
 
 	// Message is the result of [Event.Describe].

@@ -191,6 +191,8 @@ const (
 	PeerConnected    = "connected"
 	PeerNotConnected = "not connected"
 	PeerLeft         = "left"
+	// PeerUnknown is the state until an agent that has restarted has heard from the peer.
+	PeerUnknown = "unknown"
 )
 
 // Peer is this node's current view of a peer cluster.
@@ -200,7 +202,7 @@ type Peer struct {
 	// IDAlias is set if either cluster knows the other by an alias ID. If this one
 	// does, ID is that alias.
 	IDAlias identity.IDAlias `json:"idAlias,omitzero"`
-	// State is "connected", "not connected", "joining" or "left". It is
+	// State is "connected", "not connected", "joining", "left" or "unknown". It is
 	// "connected" only if all components below are healthy.
 	State string `json:"state"`
 	// Why lists the reasons the peer is not connected, one sentence each, root

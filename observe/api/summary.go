@@ -79,9 +79,9 @@ type BackendCount struct {
 // ServiceSummary summarizes the global services. If detail is a NAMESPACE/NAME,
 // that service is included in full.
 func (c *Client) ServiceSummary(ctx context.Context, detail string) (*ServiceSummary, error) {
-	path := PathServiceSummary
+	query := url.Values{}
 	if detail != "" {
-		path += "?detail=" + url.QueryEscape(detail)
+		query.Set("detail", detail)
 	}
-	return get[*ServiceSummary](ctx, c, path)
+	return get[*ServiceSummary](ctx, c, c.scoped(PathServiceSummary, query))
 }

@@ -92,7 +92,7 @@ func (v *versionCheck) judgeResponse(r *http.Request, resp *http.Response, prefi
 		return v.judge(prefix, announced)
 	}
 
-	isStatus := r.URL.Path == prefix+PathStatus && r.URL.RawQuery == ""
+	isStatus := r.URL.Path == prefix+PathStatus && !r.URL.Query().Has("watch")
 	if !isStatus && resp.Header.Get("Content-Type") != "application/json" {
 		return v.askStatus(r, prefix) // It may be a stream.
 	}

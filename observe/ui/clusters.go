@@ -90,6 +90,8 @@ func (m *mesh) stateOf(c overview.Cluster) (string, tone) {
 			return "joining", warn
 		case slices.Contains(peers, "left"):
 			return "disconnected", warn
+		case slices.Contains(peers, api.PeerUnknown) && !slices.Contains(peers, api.PeerNotConnected):
+			return "unknown", warn
 		case len(peers) > 0 && !slices.Contains(peers, "connected"):
 			return "not connected", bad
 		}

@@ -60,6 +60,7 @@ func (m *mesh) causeProblem(v view, cause *incident.Cause) *problemCard {
 		p.generic = true
 		cause.Detail = cause.Title
 	}
+	cause.Detail = strings.TrimSpace(cause.Detail + cause.ReportedBy.Suffix())
 
 	next := cause.Next
 	if len(next) == 0 {
@@ -71,7 +72,7 @@ func (m *mesh) causeProblem(v view, cause *incident.Cause) *problemCard {
 
 // addReport adds one cluster's report of the cause.
 func (p *problemCard) addReport(from clusterTag, cause incident.Cause) {
-	if !cause.Degraded {
+	if !cause.Degraded && cause.ID != problem.Unknown {
 		p.Tone = bad
 	}
 	if p.Since.IsZero() || (!cause.Since.IsZero() && cause.Since.Before(p.Since)) {

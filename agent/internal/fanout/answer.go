@@ -45,6 +45,9 @@ func (m *Mesh) Answer(ctx context.Context, peer string, encoded []byte, send fun
 	if req.Operation == readHistory {
 		return m.respondWithHistory(ctx, peer, req, yield)
 	}
+	if req.Operation == readStatus || req.Operation == readServices {
+		return m.respondToPoll(req, yield)
+	}
 	if peer == "" {
 		return m.respondLocally(ctx, req, yield)
 	}
@@ -58,7 +61,7 @@ func (m *Mesh) readRequest(peer string, encoded []byte) (req request, err error)
 	if err := decoder.Decode(&req); err != nil {
 		return req, fmt.Errorf("rejected the request, possibly because its release is older: %w", err)
 	}
-	if !slices.Contains([]operation{observe, graph, states, callAPI, readHistory}, req.Operation) {
+	if !slices.Contains([]operation{observe, graph, states, callAPI, readHistory, readStatus, readServices}, req.Operation) {
 		return req, fmt.Errorf("does not support the operation %.40q; upgrade it", req.Operation)
 	}
 	if err := checkAliases(req.Aliases); err != nil {

@@ -6,7 +6,7 @@
 // those applies the peer's view (view.go) before the query, and the reader
 // validates what arrives (validate.go). Without Kubernetes, the same connections
 // carry the CLI's queries to other nodes (relay.go). They also carry the history of the
-// mesh (history.go).
+// mesh (history.go), and the polls for a cluster's status and Services (poll.go).
 package fanout
 
 import (
@@ -23,7 +23,9 @@ import (
 	"causeway/identity"
 	"causeway/internal/scope"
 	"causeway/internal/wait/rtt"
+	"causeway/observe/api"
 	"causeway/observe/flow"
+	"causeway/observe/overview"
 )
 
 // Config holds a Mesh's dependencies. Its functions are called concurrently.
@@ -49,6 +51,10 @@ type Config struct {
 	API func() http.Handler
 	// History returns this node's events of the last period, or all if that is 0. It may be nil.
 	History func(period time.Duration) history.NodeEvents
+	// Status returns this node's status. With refresh, it first asks for the reports of others.
+	Status func(refresh bool) *api.Status
+	// ServiceViews returns how this node serves the Services.
+	ServiceViews func() []api.ServiceView
 	// Unreachable reports whether a peer is known not to respond. It may be nil.
 	Unreachable func(peer string) bool
 }
@@ -66,6 +72,10 @@ type Node struct {
 	PodSides []netip.Addr
 	// Down is why the node is known not to respond, or empty.
 	Down string
+	// Left is true if it was drained and then stopped, so that no answer is expected of it.
+	Left bool
+	// Version is its agent's.
+	Version string
 }
 
 // Transport carries requests to other agents. See [peering.Service].
@@ -79,7 +89,10 @@ type Mesh struct {
 	cfg       Config
 	seed      maphash.Seed
 	admission admission
-	summaries summaries
+
+	summaries    shared[summaryKey, *summary]
+	statuses     shared[struct{}, *api.Status]
+	serviceViews shared[struct{}, *overview.ClusterViews]
 }
 
 var _ flow.Observer = (*Mesh)(nil)

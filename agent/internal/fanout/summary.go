@@ -36,7 +36,6 @@ func (m *Mesh) Nodes(ctx context.Context, scope flow.Scope) ([]flow.NodeState, e
 type summary struct {
 	graph flow.Graph
 	nodes []flow.NodeState
-	ready chan struct{}
 }
 
 type summaryKey struct {
@@ -45,18 +44,6 @@ type summaryKey struct {
 	window    time.Duration
 	service   string
 	reader    reader
-}
-
-// Dashboards poll, so callers share a summary while it is being made, and then
-// for a time that grows with its cost: 2 s with 500 nodes, next to none with 3.
-const (
-	reusePerSource = 4 * time.Millisecond
-	maxReuse       = 2 * time.Second
-)
-
-type summaries struct {
-	mu     sync.Mutex
-	recent map[summaryKey]*summary
 }
 
 func (m *Mesh) summarize(ctx context.Context, scope flow.Scope, req request) (*summary, error) {
@@ -69,41 +56,14 @@ func (m *Mesh) summarize(ctx context.Context, scope flow.Scope, req request) (*s
 		Window: (min(max(req.Window, 0), flow.MaxWindow) + time.Second - 1).Truncate(time.Second),
 	}
 	key := summaryKey{req.Operation, cmp.Or(scope, flow.Mesh), req.Window, req.Service, req.For}
-	all := &m.summaries
-	all.mu.Lock()
-	s := all.recent[key]
-	if s == nil {
-		if all.recent == nil {
-			all.recent = map[summaryKey]*summary{}
-		}
-		s = &summary{ready: make(chan struct{})}
-		all.recent[key] = s
-		// It outlives a caller that gives up, by the limits of exchange at most.
-		go m.complete(context.WithoutCancel(ctx), s, key, req)
-	}
-	all.mu.Unlock()
-	select {
-	case <-s.ready:
-		return s, nil
-	case <-ctx.Done():
-		return nil, ctx.Err()
-	}
-}
 
-func (m *Mesh) complete(ctx context.Context, s *summary, key summaryKey, req request) {
-	defer close(s.ready)
-	sources := m.sources(key.scope)
-	s.graph, s.nodes = gather(ctx, sources, req)
-	forget := func() {
-		m.summaries.mu.Lock()
-		defer m.summaries.mu.Unlock()
-		delete(m.summaries.recent, key)
-	}
-	if reuse := min(time.Duration(len(sources))*reusePerSource, maxReuse); reuse < maxReuse/20 {
-		forget()
-	} else {
-		time.AfterFunc(reuse, forget)
-	}
+	// The limits of exchange bound the query.
+	return m.summaries.get(ctx, key, func(ctx context.Context) (*summary, int) {
+		sources := m.sources(key.scope)
+		s := new(summary)
+		s.graph, s.nodes = gather(ctx, sources, req)
+		return s, len(sources)
+	})
 }
 
 // gather queries all sources at once. It merges graphs as they arrive, so that

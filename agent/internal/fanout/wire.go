@@ -23,6 +23,9 @@ const (
 	callAPI operation = "api"
 	// readHistory asks for the events of the last Window, and not for flows.
 	readHistory operation = "history"
+	// readStatus and readServices are polls, which only this cluster's agents may send.
+	readStatus   operation = "status"
+	readServices operation = "services"
 )
 
 // request is a query from one agent to another. The query's scope is ignored.
@@ -45,6 +48,10 @@ type request struct {
 	Call   *apiCall         `json:"call,omitempty"`
 	// OnlyProxy limits a node's history to what the other nodes cannot know.
 	OnlyProxy bool `json:"onlyProxy,omitempty"`
+	// Refresh is the argument of Config.Status.
+	Refresh bool `json:"refresh,omitempty"`
+	// Digests stand for the asking node's views of the Services.
+	Digests []byte `json:"digests,omitempty"`
 }
 
 // reader identifies a peer. The zero value is this cluster.
@@ -65,6 +72,8 @@ type message struct {
 	Uncounted uint64 `json:"uncounted,omitempty"`
 	// Change is an event of the history.
 	Change *api.Event `json:"change,omitempty"`
+	// Part is a piece of the JSON document that answers a poll.
+	Part []byte `json:"part,omitempty"`
 }
 
 func stateMessage(state flow.NodeState) message {

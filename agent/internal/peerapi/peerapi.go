@@ -36,7 +36,8 @@ type API struct {
 
 // Peers reports on the connections to other clusters.
 type Peers interface {
-	List() []api.Peer
+	Refresh()
+	Known() []api.Peer
 	Troubleshoot(ctx context.Context, c *peers.Channel, report func(peercheck.Check)) (verdict string)
 }
 
@@ -55,9 +56,10 @@ func (s *API) Register(r *sections.Registry) {
 		mux.HandleFunc("POST "+api.PathTroubleshoot, s.troubleshoot)
 	})
 
+	r.AddRefresh(s.Peers.Refresh)
 	r.AddToStatus(func(status *api.Status) {
 		status.Transit = s.transit()
-		status.Peers = s.withStateAges(withTransit(s.Peers.List(), status.Transit))
+		status.Peers = s.withStateAges(withTransit(s.Peers.Known(), status.Transit))
 	})
 	r.AddReadings(func(readings *sections.Readings) error {
 		readings.Certs = s.Certs.List()
@@ -70,7 +72,8 @@ func (s *API) Register(r *sections.Registry) {
 }
 
 func (s *API) peers() ([]api.Peer, []<-chan struct{}, error) {
-	return s.withStateAges(withTransit(s.Peers.List(), s.transit())), nil, nil
+	s.Peers.Refresh()
+	return s.withStateAges(withTransit(s.Peers.Known(), s.transit())), nil, nil
 }
 
 func (s *API) certs() ([]api.Cert, []<-chan struct{}, error) { return s.Certs.List(), nil, nil }

@@ -26,13 +26,13 @@ func withTransit(peers []api.Peer, status *transit.Status) []api.Peer {
 			continue
 		}
 		p.Transit = new(cmp.Or(status, &transit.Status{}).Peer(p.Name))
-		if p.Transit.Up {
+		if p.Transit.Up || (p.State == api.PeerUnknown && p.Transit.Error == "") {
 			continue
 		}
 		// Everything else that fails is a consequence.
 		p.Why = []string{fmt.Sprintf("the transit link is down, so the state of its nodes is unknown: %s",
 			cmp.Or(p.Transit.Error, "no link responds"))}
-		if p.State == string(records.Connected) {
+		if p.State == string(records.Connected) || p.State == api.PeerUnknown {
 			p.State = api.PeerNotConnected
 		}
 	}

@@ -30,6 +30,9 @@ type Channel struct {
 	cancel context.CancelFunc
 	done   chan struct{}
 	conns  *connTracker
+	// opened is when the watch began, and heard is true once the peer has been found connected.
+	opened time.Time
+	heard  atomic.Bool
 	// sharedAs names the etcd to the nodes that this one forwards it to.
 	sharedAs string
 	// lastAliasUpdate, which only maintainAliases uses, is the time of the last

@@ -37,6 +37,8 @@ import (
 type Peers struct {
 	cfg   Config
 	Certs *Certs
+	// started is when the agent began to watch peers.
+	started time.Time
 	// ctx is canceled when the agent stops. queries tracks the background queries.
 	ctx     context.Context
 	queries sync.WaitGroup
@@ -67,7 +69,7 @@ type Peers struct {
 
 // New returns an empty Peers whose watches last until ctx is done.
 func New(ctx context.Context, cfg Config) *Peers {
-	return &Peers{cfg: cfg, ctx: ctx, Certs: &Certs{cfg: cfg}, reports: map[string]*report{}}
+	return &Peers{cfg: cfg, ctx: ctx, started: time.Now(), Certs: &Certs{cfg: cfg}, reports: map[string]*report{}}
 }
 
 // The files in a peer's directory.
@@ -131,7 +133,7 @@ func loadRecords(dir string, log *slog.Logger) ([]records.Peer, error) {
 // waits for in-flight queries.
 func (p *Peers) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
-	wg.Go(func() { p.watchDenied(ctx) })
+	wg.Go(func() { p.watchFailures(ctx) })
 	wg.Go(func() { p.maintainAliases(ctx) })
 	p.watchRecords(ctx)
 	wg.Wait()
@@ -303,7 +305,7 @@ func (p *Peers) ensureChannel(record records.Peer) error {
 	conns := &connTracker{}
 	c := &Channel{
 		Cluster: record.Name(), ID: record.Cluster.ID, conns: conns, sharedAs: sharedName(record), record: record,
-		done: make(chan struct{}),
+		done: make(chan struct{}), opened: time.Now(),
 	}
 	// The previous agent may have programmed a wider scope, which is not known.
 	c.importNarrowed.Store(p.outdated.Load() && !record.Scope.Import.All())

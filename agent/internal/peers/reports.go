@@ -8,6 +8,7 @@ import (
 	"causeway/clustermesh/peering/records"
 	"causeway/internal/wait"
 	"causeway/internal/wait/rtt"
+	"causeway/observe/api"
 )
 
 // A peer's report on the connection is fetched on demand.
@@ -20,9 +21,12 @@ const (
 	// or stale one. reportTimeout limits the request to a nearby peer.
 	reportWait    = 800 * time.Millisecond
 	reportTimeout = 3 * time.Second
-	// maxReportWait caps reportWait for a distant peer. It is below the timeout of
-	// "clustermesh top".
-	maxReportWait = 2500 * time.Millisecond
+	// maxReportWait caps reportWait for a distant peer. It is below the time that a
+	// cluster's status waits for a node.
+	maxReportWait = 2 * time.Second
+	// failureRecheck is the pause after which a failed query is repeated unasked, so that
+	// a lasting failure never reaches reportMaxAge, and a repair is soon known.
+	failureRecheck = 3 * time.Second
 )
 
 // report is a peer's latest report on the connection.
@@ -30,6 +34,7 @@ type report struct {
 	user         string // the peer's user, which identifies the connection
 	remote       peering.Report
 	err          error
+	errAt        time.Time // when err was set
 	queryStart   time.Time // the start of the last query
 	queryEnd     time.Time // the last response or failure
 	lastResponse time.Time // the last response
@@ -41,32 +46,35 @@ type report struct {
 }
 
 // stale reports whether the last response is too old to use.
-func (r *report) stale() bool { return time.Since(r.lastResponse) > reportMaxAge }
+func (r *report) stale() bool { return !isRecent(r.lastResponse) }
+
+// isRecent reports whether a response or a failure still says something about the present.
+func isRecent(at time.Time) bool { return time.Since(at) <= reportMaxAge }
 
 // refreshReports queries the peers whose last report is old, and waits briefly for the
-// responses. All queries start before the wait, which a dead peer uses up.
+// responses. The wait counts from a query's start, so that a dead peer does not delay
+// every status until the timeout.
 func (p *Peers) refreshReports(all []*Channel) {
-	began := time.Now()
-	pending := map[chan struct{}]time.Duration{}
+	pending := map[chan struct{}]time.Time{}
 	for _, c := range all {
 		if running, needed := p.startQuery(c); needed {
-			pending[running] = p.reportWaitFor(c)
+			pending[running] = p.lastReport(c.Peer()).queryStart.Add(p.reportWaitFor(c))
 		}
 	}
-	for running, limit := range pending {
+	for running, deadline := range pending {
 		select {
 		case <-running:
-		case <-time.After(limit - time.Since(began)):
+		case <-time.After(time.Until(deadline)):
 		}
 	}
 }
 
-// reportWaitFor returns how long status waits for a peer's report. It waits longer
-// for a distant peer that has not failed, if there is no recent report to show.
+// reportWaitFor returns how long after a query's start status waits for it. It waits
+// longer for a distant peer, if there is no recent report to show.
 func (p *Peers) reportWaitFor(c *Channel) time.Duration {
 	measured := p.cfg.rttTo(c.Cluster)
 	last := p.lastReport(c.Peer())
-	if measured == 0 || !last.stale() || last.err != nil {
+	if measured == 0 || !last.stale() {
 		return reportWait
 	}
 	return min(reportWait+rtt.Trips(measured, rtt.Request), maxReportWait)
@@ -86,8 +94,7 @@ func (p *Peers) startQuery(c *Channel) (running chan struct{}, needed bool) {
 		p.reports[c.Cluster] = r
 	}
 	if r.running != nil {
-		// A peer that has just died must not delay every status until the timeout.
-		return r.running, (r.stale() || r.err == nil) && time.Since(r.queryStart) < reportWait
+		return r.running, r.stale() || r.err == nil
 	}
 	if time.Since(r.queryEnd) < r.cacheTTL() || p.stopped {
 		return nil, false
@@ -111,14 +118,19 @@ func (p *Peers) fetchReport(peer records.Peer, r *report) {
 	// Publish the response now: the port probes may take until their timeout.
 	p.mu.Lock()
 	r.err = err
+	r.errAt = time.Now()
 	if err == nil {
 		r.remote, r.lastResponse, r.clockOffset = remote, time.Now(), rtt.Skew(remote.At, start, start.Add(took))
 	}
 	p.mu.Unlock()
 
+	// Only this goroutine writes the fields that it reads here.
 	failures := map[string]int{}
 	for _, port := range <-blocked {
-		failures[port] = r.portFailures[port] + 1 // only this goroutine writes it
+		failures[port] = 1
+		if r.queryStart.Sub(r.queryEnd) <= reportMaxAge {
+			failures[port] += r.portFailures[port]
+		}
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -156,6 +168,11 @@ func (p *Peers) Word(cluster string) peering.Report {
 	p.recheckPorts(c)
 	status := p.describe(c, overview, false)
 	out.State = c.Peer().State
+	if status.State == api.PeerUnknown {
+		out.Last = -1
+		return out // Without an RTT or a problem, the peer takes it as unknown too.
+	}
+
 	out.Problems = status.Why
 	switch {
 	case len(status.Why) == 0:
@@ -185,9 +202,9 @@ func (p *Peers) recheckPorts(c *Channel) {
 	}
 }
 
-// watchDenied asks peers whose etcds deny access whether they have disconnected
-// this cluster, until ctx is done. The query itself updates the record.
-func (p *Peers) watchDenied(ctx context.Context) {
+// watchFailures repeats failed queries until ctx is done. It also asks peers whose etcds deny
+// access whether they have disconnected this cluster. The query itself updates the record.
+func (p *Peers) watchFailures(ctx context.Context) {
 	tick := time.NewTimer(reportCacheTTL)
 	defer tick.Stop()
 	for {
@@ -198,11 +215,22 @@ func (p *Peers) watchDenied(ctx context.Context) {
 			return
 		}
 		for _, c := range p.cfg.Channels.OfPeers() {
-			if c.Store.Status().Denied && !c.proxied() {
+			if p.needsRecheck(c) || (c.Store.Status().Denied && !c.proxied()) {
 				p.startQuery(c)
 			}
 		}
 	}
+}
+
+// needsRecheck reports whether the last query has failed some time ago. A peer that does not
+// answer through the tunnel either is left alone, because the probes report that.
+func (p *Peers) needsRecheck(c *Channel) bool {
+	last := p.lastReport(c.Peer())
+	if (last.err == nil && len(last.portFailures) == 0) || time.Since(last.queryEnd) < failureRecheck {
+		return false
+	}
+	path := p.cfg.Links.Path(c.Cluster, false)
+	return !path.Silent()
 }
 
 // waitForQueries waits for the queries in progress, after ctx is done.

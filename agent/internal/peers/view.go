@@ -26,13 +26,20 @@ import (
 // certificates and tokens depends on their clocks.
 const maxSkew = 30 * time.Second
 
-// List returns all peers, including those that have left.
+// List is Refresh and then Known.
 func (p *Peers) List() []api.Peer {
+	p.Refresh()
+	return p.Known()
+}
+
+// Refresh asks the peers for their reports, and waits briefly for them.
+func (p *Peers) Refresh() { p.refreshReports(p.cfg.Channels.OfPeers()) }
+
+// Known returns all peers, including those that have left. It sends no request.
+func (p *Peers) Known() []api.Peer {
 	out := []api.Peer{}
-	all := p.cfg.Channels.OfPeers()
-	p.refreshReports(all)
 	overview := p.cfg.Gossip.Overview()
-	for _, c := range all {
+	for _, c := range p.cfg.Channels.OfPeers() {
 		out = append(out, p.describe(c, overview, true))
 	}
 	out = append(out, p.cfg.Channels.Left()...)
@@ -124,7 +131,7 @@ func (p *Peers) describe(c *Channel, overview gossip.Overview, includeRemote boo
 		addReason(out.Gossip.Detail)
 	}
 	for _, port := range slices.Sorted(maps.Keys(last.portFailures)) {
-		if last.portFailures[port] >= portFailureThreshold {
+		if last.portFailures[port] >= portFailureThreshold && isRecent(last.queryEnd) {
 			addReason(port + " must be open between all nodes of both clusters, in both directions, " +
 				"but no node of " + c.Cluster + " responds on it")
 		}
@@ -142,6 +149,9 @@ func (p *Peers) describe(c *Channel, overview gossip.Overview, includeRemote boo
 		if len(out.Why) == 0 {
 			addReason("connecting: traffic has not been verified in both directions yet")
 		}
+	case p.awaitsNews(c, &out, overview):
+		out.State = api.PeerUnknown
+		out.Why = []string{"the agent has just started, and has not heard from it yet"}
 	case len(out.Why) > 0:
 		out.State = api.PeerNotConnected
 	default:
@@ -279,17 +289,18 @@ const portFailureThreshold = 2
 func (p *Peers) inboundPath(c *Channel, last report) api.Path {
 	path := api.Path{Last: -1}
 	switch {
-	case last.stale() && last.err == nil && len(last.remote.Problems) == 0:
-		// Reports are fetched on demand, so age alone is no failure: the
-		// response of a distant peer may still be on its way.
+	case !last.stale():
+	case last.err == nil || !isRecent(last.errAt):
+		// Reports are fetched on demand, so an old one says nothing, whether it is
+		// good or bad: the response of a distant peer may still be on its way.
 		return path
-	case last.stale() && errors.Is(last.err, records.ErrLeft):
+	case errors.Is(last.err, records.ErrLeft):
 		path.Problem = fmt.Sprintf("peer left: cluster %s has disconnected this cluster", c.Cluster)
 		return path
-	case last.stale() && last.err != nil:
+	default:
 		path.Problem = fmt.Sprintf(
-			"control plane: the status query to the peering API of %s failed (%v), so its view is unknown",
-			c.Cluster, last.err)
+			"control plane: the status query to the peering API of %s failed (%v) %s ago, so its view is unknown",
+			c.Cluster, last.err, time.Since(last.errAt).Round(time.Second))
 		return path
 	}
 	w := last.remote

@@ -17,6 +17,14 @@ func peerProblems(s *api.Status) (problems problem.List) {
 			continue // listed, but not a problem: the operator should disconnect it here too
 		}
 
+		if peer.State == api.PeerUnknown {
+			problems = append(problems,
+				problem.New(problem.Unknown, "the state of peer %s is unknown: %s", peer.Name, strings.Join(peer.Why, "; ")).
+					About(problem.Cluster, peer.Name).
+					Began(s.Started))
+			continue
+		}
+
 		for _, why := range peer.Why {
 			var cause problem.Cause
 			switch {

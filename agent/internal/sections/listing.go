@@ -22,14 +22,26 @@ type Listing[T any] func() (T, []<-chan struct{}, error)
 
 // List serves a listing: once, or with ?watch=true again whenever it changes.
 func List[T any](mux *http.ServeMux, path string, source Listing[T]) {
+	mux.HandleFunc("GET "+path, func(w http.ResponseWriter, r *http.Request) { serveListing(w, r, source) })
+}
+
+// ListCluster is List for what a poll of all nodes returns. A watch repeats the poll.
+func ListCluster[T any](mux *http.ServeMux, path string, poll func(context.Context) (T, error)) {
 	mux.HandleFunc("GET "+path, func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Query().Get("watch") == "true" {
-			stream(w, r, source)
-			return
-		}
-		state, _, err := source()
-		api.Answer(w, state, err)
+		serveListing(w, r, func() (T, []<-chan struct{}, error) {
+			state, err := poll(r.Context())
+			return state, nil, err
+		})
 	})
+}
+
+func serveListing[T any](w http.ResponseWriter, r *http.Request, source Listing[T]) {
+	if r.URL.Query().Get("watch") == "true" {
+		stream(w, r, source)
+		return
+	}
+	state, _, err := source()
+	api.Answer(w, state, err)
 }
 
 func stream[T any](w http.ResponseWriter, r *http.Request, source Listing[T]) {

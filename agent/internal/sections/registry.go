@@ -7,6 +7,7 @@ package sections
 import (
 	"context"
 	"net/http"
+	"sync"
 
 	dto "github.com/prometheus/client_model/go"
 
@@ -17,6 +18,8 @@ import (
 // used concurrently afterwards. The zero value is empty.
 type Registry struct {
 	routes   []func(*http.ServeMux)
+	cluster  []func(*http.ServeMux)
+	refresh  []func()
 	status   []func(*api.Status)
 	nodes    []func([]api.Node) <-chan struct{}
 	readings []func(*Readings) error
@@ -32,6 +35,16 @@ func (r *Registry) AddRoutes(register func(*http.ServeMux)) { r.routes = append(
 func (r *Registry) AddRoute(pattern string, handler http.HandlerFunc) {
 	r.AddRoutes(func(mux *http.ServeMux) { mux.Handle(pattern, handler) })
 }
+
+// AddClusterRoutes adds the handlers that replace those of the same routes in a request
+// with ?scope=cluster.
+func (r *Registry) AddClusterRoutes(register func(*http.ServeMux)) {
+	r.cluster = append(r.cluster, register)
+}
+
+// AddRefresh adds a function that asks another machine for a report that the status has. Few
+// nodes call it for a cluster's status, so the status must ignore a report that has grown old.
+func (r *Registry) AddRefresh(refresh func()) { r.refresh = append(r.refresh, refresh) }
 
 // AddToStatus adds a function that sets a feature's own fields of a status. It must not
 // read those of other features. The checks for problems run afterwards, and see them all.
@@ -59,6 +72,22 @@ func (r *Registry) Handle(mux *http.ServeMux) {
 	for _, register := range r.routes {
 		register(mux)
 	}
+}
+
+// HandleCluster registers the routes of AddClusterRoutes.
+func (r *Registry) HandleCluster(mux *http.ServeMux) {
+	for _, register := range r.cluster {
+		register(mux)
+	}
+}
+
+// Refresh calls the functions of AddRefresh, all at once.
+func (r *Registry) Refresh() {
+	var wg sync.WaitGroup
+	for _, refresh := range r.refresh {
+		wg.Go(refresh)
+	}
+	wg.Wait()
 }
 
 // FillStatus sets the fields of all features.

@@ -69,7 +69,7 @@ type faultyComponents struct {
 	n *faultyNode
 }
 
-func (c faultyComponents) List() []api.Peer          { return []api.Peer{c.n.west} }
+func (c faultyComponents) Known() []api.Peer         { return []api.Peer{c.n.west} }
 func (c faultyComponents) Overview() gossip.Overview { return c.n.overview }
 
 func newFaultyNode(t *testing.T) *faultyNode {

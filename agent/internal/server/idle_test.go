@@ -62,7 +62,8 @@ func (fakeComponents) Rotate(context.Context) (identity.TunnelKey, bool, error) 
 // noPeers and noCerts return empty lists.
 type noPeers struct{ peerapi.Peers }
 
-func (noPeers) List() []api.Peer { return []api.Peer{} }
+func (noPeers) Refresh()          {}
+func (noPeers) Known() []api.Peer { return []api.Peer{} }
 
 type noCerts struct{ peerapi.Certs }
 
@@ -118,7 +119,7 @@ func newIdleNode(t *testing.T) idleNode {
 		PolicyDrops:    func() ([]api.PolicyFlow, error) { return nil, nil },
 	}
 	tunnels := &tunnelapi.API{Tables: tables, Encryption: idle, Drops: idle.Drops}
-	services := &serviceapi.API{Tables: tables, Node: node, Declarer: idle, L7: idle, Peers: noPeers{}.List}
+	services := &serviceapi.API{Tables: tables, Node: node, Declarer: idle, L7: idle, Peers: noPeers{}.Known}
 
 	n.gossip.Register(registry)
 	n.peers.Register(registry)

@@ -22,6 +22,7 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/identity"
 	"causeway/observe/api"
+	"causeway/observe/flow"
 )
 
 // shutdownGrace is how long in-flight requests may take to finish when the
@@ -73,7 +74,17 @@ func newHandler(s *Server) http.Handler {
 		api.Answer(w, nil, api.Missing(
 			"%s %s: not supported by this agent; check that the CLI and agent versions match", r.Method, r.URL.Path))
 	})
-	return mux
+
+	cluster := http.NewServeMux()
+	cluster.Handle("/", mux)
+	s.Sections.HandleCluster(cluster)
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Query().Get("scope") == string(flow.Cluster) {
+			cluster.ServeHTTP(w, r)
+			return
+		}
+		mux.ServeHTTP(w, r)
+	})
 }
 
 // serve serves on listener until ctx is done. It waits for in-flight requests,

@@ -15,7 +15,15 @@ import (
 
 func (s *Server) read() statedb.ReadTxn { return s.Tables.DB.ReadTxn() }
 
-func (s *Server) status() (api.Status, []<-chan struct{}, error) {
+func (s *Server) status() (api.Status, []<-chan struct{}, error) { return *s.Status(true), nil, nil }
+
+// Status returns the node's status. With refresh, it first asks the peers and the API server
+// for their reports.
+func (s *Server) Status(refresh bool) *api.Status {
+	if refresh {
+		s.Sections.Refresh()
+	}
+
 	txn := s.read()
 	out := api.Status{
 		Problems: []string{}, Version: s.Version, Behind: s.nodesBehind(txn),
@@ -37,7 +45,7 @@ func (s *Server) status() (api.Status, []<-chan struct{}, error) {
 	// The checks come last, because some of them judge the state above.
 	s.Problems.Report(&out)
 	showImports(s.Tables, txn, &out)
-	return out, nil, nil
+	return &out
 }
 
 // collect converts a table's rows to their API form.

@@ -74,6 +74,10 @@ func (s *API) Register(r *sections.Registry) {
 
 func (s *API) serviceSummary(w http.ResponseWriter, r *http.Request) {
 	services, _, err := s.services()
+	s.answerSummary(w, r, services, err)
+}
+
+func (s *API) answerSummary(w http.ResponseWriter, r *http.Request, services []api.Service, err error) {
 	summary := overview.Summarize(services, r.URL.Query().Get("detail"))
 	if summary.Detail != nil {
 		s.namePods(summary.Detail)

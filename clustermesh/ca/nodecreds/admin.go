@@ -104,7 +104,7 @@ func (s *Service) Forget(ctx context.Context, node string) error {
 	switch entry, err := s.Store.Get(ctx, identity.NodeKey(s.Cluster, node)); {
 	case errors.Is(err, kvstore.ErrNotFound):
 		if revision == 0 {
-			return api.Missing("cluster %s has no node %q: see clustermesh node credentials", s.Cluster, node)
+			return s.forgetLost(ctx, node)
 		}
 	case err != nil:
 		return err
@@ -114,4 +114,14 @@ func (s *Service) Forget(ctx context.Context, node string) error {
 		}
 	}
 	return s.remove(ctx, node)
+}
+
+// forgetLost handles a name that etcd does not know. It is a typo, or a node that etcd has lost,
+// and only the agents could tell which.
+func (s *Service) forgetLost(ctx context.Context, node string) error {
+	if err := EvictNode(ctx, s.Store, s.Cluster, node); err != nil {
+		return err
+	}
+	return api.Missing("cluster %s has no node %q: see clustermesh node credentials; "+
+		"if etcd has lost that node, the agents have now dropped their copies too", s.Cluster, node)
 }

@@ -328,12 +328,10 @@ func (s *Service) forgetDeleted(ctx context.Context, node string) error {
 		var object *NodeObject
 		object, err = s.Nodes.Get(ctx, g.Object)
 		exists = object != nil
-	} else if _, err = s.Store.Get(ctx, identity.NodeKey(s.Cluster, node)); err == nil { // It has not migrated.
+	} else { // It has not migrated, or etcd has lost its grant.
 		exists, err = s.hasObject(ctx, node)
 	}
 	switch {
-	case errors.Is(err, kvstore.ErrNotFound):
-		return nil
 	case err != nil:
 		return err
 	case exists:

@@ -277,7 +277,7 @@ func (s *Service) remove(ctx context.Context, node string) error {
 
 // evict deletes a node's entries. Nearly all share the lease of its node entry.
 func (s *Service) evict(ctx context.Context, node string) error {
-	if err := s.Store.Evict(ctx, identity.NodeKey(s.Cluster, node)); err != nil {
+	if err := EvictNode(ctx, s.Store, s.Cluster, node); err != nil {
 		return err
 	}
 	for prefix, byValue := range map[string]bool{

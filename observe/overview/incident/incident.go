@@ -1,19 +1,19 @@
 // Package incident orders an agent's status for someone on call: causes first, with the
 // problems that follow from them folded under each. The CLI and the UI share it, so that they
-// name the same cause. It does no I/O.
+// name the same cause. It also merges the causes of a cluster's nodes. It does no I/O.
 //
 // This package is not a stable API.
 package incident
 
 import (
 	"slices"
-	"time"
 
+	"causeway/internal/problem"
 	"causeway/internal/version"
 	"causeway/observe/api"
 )
 
-// Incident is a node's status in the order in which someone on call needs it.
+// Incident is a status in the order in which someone on call needs it.
 type Incident struct {
 	// Causes are independent of each other, and the most serious comes first. It is
 	// empty if nothing is wrong.
@@ -25,36 +25,27 @@ type Incident struct {
 }
 
 // Cause is a fault, with the problems that follow from it.
-type Cause struct {
-	// ID is that of an [api.Problem].
-	ID string `json:"id"`
-	// Title names the fault in a few words, such as "west is unreachable".
-	Title string `json:"title"`
-	// Detail has the evidence and the fix, if the title lacks them.
-	Detail string `json:"detail,omitempty"`
-	// Since is when it began, or zero if that is unknown.
-	Since time.Time `json:"since,omitzero"`
-	// Degraded is true if it does not affect [api.Status.OK].
-	Degraded bool `json:"degraded,omitempty"`
-	// LostCluster names the cluster that gossip has found unreachable, if that is the fault.
-	LostCluster string `json:"-"`
-	// Consequences are the reported problems that it explains.
-	Consequences []api.Problem `json:"consequences,omitempty"`
-	// Next has the arguments of the clustermesh command to run next.
-	Next []string `json:"next,omitempty"`
+type Cause = api.Cause
+
+// Of groups the problems of a node's or a cluster's status by cause.
+func Of(s *api.Status) Incident {
+	found := Incident{Services: s.Services, MoreServices: s.MoreServices}
+	if s.Findings != nil {
+		found.Causes = clusterCauses(s.Findings)
+	} else {
+		found.Causes = causesOf(s, false)
+	}
+	return found
 }
 
-// Titled reports whether Title is a summary, and not the whole message of a single problem.
-func (c Cause) Titled() bool { return len(c.Consequences) > 0 }
-
-// Of groups a status's problems by cause. A problem is folded under another only if
-// both are about the same cluster, so that an unrelated one is never hidden.
-func Of(s *api.Status) Incident {
+// causesOf returns a node's causes. A problem is folded under another only if both are about
+// the same cluster, so that an unrelated one is never hidden.
+func causesOf(s *api.Status, forCluster bool) []Cause {
 	if version.IsPrevious(s.Version) {
 		s = withCausesOf06(s)
 	}
 
-	t := triage{status: s, rest: slices.Clone(s.ProblemDetails)}
+	t := triage{status: s, forCluster: forCluster, rest: slices.Clone(s.ProblemDetails)}
 	t.cutOff()
 	for i := range s.Peers {
 		t.lostPeer(&s.Peers[i])
@@ -65,18 +56,17 @@ func Of(s *api.Status) Incident {
 	for i := range s.Peers {
 		t.troubledPeer(&s.Peers[i])
 	}
-	t.others()
+	for _, p := range t.rest {
+		t.causes = append(t.causes, CauseOf(p))
+	}
 
-	slices.SortStableFunc(t.causes, func(a, b Cause) int {
-		switch {
-		case a.Degraded == b.Degraded:
-			return 0
-		case a.Degraded:
-			return 1
-		}
-		return -1
-	})
-	return Incident{Causes: t.causes, Services: s.Services, MoreServices: s.MoreServices}
+	slices.SortStableFunc(t.causes, bySeverity)
+	return t.causes
+}
+
+// IsUnknown reports whether a missing answer is all that keeps the status from being OK.
+func (i Incident) IsUnknown() bool {
+	return len(i.Causes) > 0 && i.Causes[0].ID == problem.Unknown && !i.Causes[0].Degraded
 }
 
 // Next returns the arguments of the one clustermesh command to run next, or nil.

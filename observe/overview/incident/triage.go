@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"causeway/identity"
@@ -19,6 +18,9 @@ const sameFaultWithin = 30 * time.Second
 // problems that it explains out of rest.
 type triage struct {
 	status *api.Status
+	// forCluster leaves this node out of the titles, so that they equal those of other nodes.
+	forCluster bool
+
 	rest   []api.Problem
 	causes []Cause
 	// lost has the clusters of which a cause says that this node reaches none of the nodes.
@@ -124,6 +126,8 @@ func (t *triage) lostPeer(p *api.Peer) {
 	}
 
 	switch {
+	case reach.State != identity.Unreachable && t.forCluster:
+		cause.Title += " from some nodes"
 	case reach.State != identity.Unreachable:
 		cause.Title += " from this node"
 	case reach.LinkDown:
@@ -151,6 +155,9 @@ func (t *triage) brokenPaths() {
 		cause := Cause{
 			ID: problem.Unreachable, Title: u.From + " cannot reach " + nameNodes(u.Cluster, u.Nodes, u.Count),
 			Detail: u.Cause, Since: u.Since, Consequences: consequences, Next: []string{"members"},
+		}
+		if t.forCluster {
+			cause.Title = nameNodes(u.Cluster, u.Nodes, u.Count) + " cannot be reached"
 		}
 		if u.Cluster != t.status.Cluster {
 			cause.Next = []string{"troubleshoot", u.Cluster}
@@ -276,22 +283,4 @@ func (t *triage) troubledPeer(p *api.Peer) {
 		cause.Detail = "its nodes still carry traffic, but changes to its pods do not arrive: check its agents"
 	}
 	t.causes = append(t.causes, cause)
-}
-
-// others makes each remaining problem its own cause.
-func (t *triage) others() {
-	for _, p := range t.rest {
-		t.causes = append(t.causes, Cause{
-			ID: p.ID, Title: p.Message, Since: p.Since, Degraded: p.Degraded, Next: nextCommand(p.ID),
-		})
-	}
-}
-
-// nextCommand returns the command that tells more about a kind of problem than the status.
-func nextCommand(id string) []string {
-	command := strings.Fields(problem.KindOf(id).Command)
-	if command[0] == "status" {
-		return nil
-	}
-	return command
 }

@@ -100,6 +100,23 @@ func placeOf(cmd *cobra.Command, name, node string) remote.Place {
 	return remote.Place{Cluster: name, Node: node[strings.LastIndexByte(node, '/')+1:]}
 }
 
+// UnlessNode returns a client for the whole of c's cluster, unless --node selects one node.
+func UnlessNode(cmd *cobra.Command, c *api.Client) *api.Client {
+	if hasNode(cmd) {
+		return c
+	}
+	return c.ForCluster()
+}
+
+// AsksCluster reports whether the command line selects a cluster, and none of its nodes. On
+// a node, without a context, probes and scripts rely on getting that node's answer.
+func (e *Env) AsksCluster(cmd *cobra.Command) bool { return e.Context != "" && !hasNode(cmd) }
+
+func hasNode(cmd *cobra.Command) bool {
+	node, _ := cmd.Flags().GetString("node")
+	return node != ""
+}
+
 // RemoteClient returns a client for an agent of a cluster that a kubeconfig names.
 func RemoteClient(kubeconfig, name string, at remote.Place) (*api.Client, error) {
 	rest, err := k8s.RESTConfig(kubeconfig, name, false)

@@ -25,6 +25,8 @@ type Query[T any] struct {
 	Filter func(T, Selection) T
 	// Verdict, if set, derives the exit status from the response. A watch ignores it.
 	Verdict func(T) error
+	// ForCluster gives Get and Watch a client for all nodes if [Env.AsksCluster].
+	ForCluster bool
 }
 
 // Command returns the query as a command, with its flags.
@@ -40,7 +42,7 @@ type query Query[any]
 
 func (q Query[T]) untyped() query {
 	u := query{
-		Use: q.Use, Short: q.Short, Long: q.Long, Example: q.Example,
+		Use: q.Use, Short: q.Short, Long: q.Long, Example: q.Example, ForCluster: q.ForCluster,
 		Get:   func(c *api.Client, ctx context.Context) (any, error) { return q.Get(c, ctx) },
 		Print: func(p *render.Printer, v any) { q.Print(p, v.(T)) },
 	}
@@ -76,6 +78,9 @@ func (q query) command(e *Env) *cobra.Command {
 				return err
 			}
 			defer c.Close()
+			if q.ForCluster && e.AsksCluster(cmd) {
+				c = c.ForCluster()
+			}
 			if len(args) > 0 {
 				only.Name = args[0]
 			}

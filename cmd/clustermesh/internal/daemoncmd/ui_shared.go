@@ -90,7 +90,7 @@ func (f *sharedUIFlags) serve(ctx context.Context) error {
 		}
 		tasks.Go(func() error { return ui.ServeFlows(ctx, flows, access.CLI, client.Observer()) })
 	}
-	agent := ui.Agent{Name: "of " + f.cluster, Flags: []string{"--context", f.cluster}, API: client, Flows: client.Observer()}
+	agent := ui.Agent{Name: "of " + f.cluster, Flags: []string{"--context", f.cluster}, API: client.ForCluster(), Flows: client.Observer()}
 	tasks.Go(func() error { return ui.ServeShared(ctx, pages, f.basePath, access.Browser, agent) })
 	return tasks.Wait()
 }

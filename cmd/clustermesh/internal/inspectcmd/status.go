@@ -25,36 +25,49 @@ func NewStatusCommand(e *cli.Env) *cobra.Command {
 	var cmd *cobra.Command
 	cmd = cli.Query[*api.Status]{
 		Use:   "status",
-		Short: "Show the health of a node and its peers",
-		Long: `Show a node's health: ok, degraded (working but impaired, for example by packet loss)
-or problems. Each cause comes first, with its age, and the problems that follow from it
-are folded under it. Then come the global Services that are down or have failed over,
-which do not change the exit code, and the command to run next.
+		Short: "Show the health of a cluster or a node, and of its peers",
+		Long: `Show the health of a cluster or a node: ok, degraded (working but impaired, for example
+by packet loss), problems, or unknown (an answer is missing). Each cause comes first, with
+its age, and the problems that follow from it are folded under it. Then come the global
+Services that are down or have failed over, which do not change the exit code, and the
+command to run next.
 
-On a terminal, a summary of the node follows. With --verbose, or in a pipe, the output
-has the node's etcd connections, peers, tables, datapath, recent membership changes and
-rejected entries.
+With a context, all nodes of the cluster are asked at once. Equal problems are listed once,
+with the nodes that report them, and nodes that do not answer are named. With --node, or on
+a node without a context, the status is that node's alone.
 
-With --wait, poll until the node is healthy and all peers are connected, or until the
-timeout. Peers that have left are ignored.
+A summary follows. --verbose lists the folded problems, and one node's etcd connections,
+peers, tables, datapath, recent membership changes and rejected entries.
+
+With --wait, poll until all is healthy and all peers are connected, or until the timeout.
+Peers that have left are ignored.
 
 Each problem ends with an [ID], which is a heading in docs/use/troubleshooting.md.
 
 Exit codes:
   0    ok or degraded
-  1    problems (listed first), or the request failed
+  1    problems (listed first) or unknown, or the request failed
   2    usage error, or no agent found
   130  interrupted while waiting`,
-		Example: `  clustermesh status
+		Example: `  clustermesh status --context east
   clustermesh status --verbose
   clustermesh status --wait 30s
   clustermesh status --node east/node1 --watch
   clustermesh status -o json | jq .stores`,
+		ForCluster: true,
 		Get: func(c *api.Client, ctx context.Context) (s *api.Status, err error) {
+			ask := func(ctx context.Context) (*api.Status, error) {
+				s, err := c.Status(ctx)
+				if err != nil || !e.AsksCluster(cmd) {
+					return s, err
+				}
+				return withNodesOf06(ctx, e, cmd, s), nil
+			}
+
 			if wait > 0 {
-				s, err = waitHealthy(ctx, e, c, wait)
+				s, err = waitHealthy(ctx, e, c.Socket(), ask, wait)
 			} else {
-				s, err = c.Status(ctx)
+				s, err = ask(ctx)
 			}
 			if err == nil {
 				checkCA(ctx, e, cmd, s)
@@ -63,11 +76,11 @@ Exit codes:
 		},
 		Watch: (*api.Client).WatchStatus,
 		Print: func(p *render.Printer, s *api.Status) {
-			verdictView{Printer: p, brief: e.Summarize(), flags: agentFlags(e.Context, cmd)}.print(s)
-			if e.Summarize() {
-				printStatusSummary(p, s)
-			} else {
+			verdictView{Printer: p, brief: !e.Detailed(), flags: agentFlags(e.Context, cmd)}.print(s)
+			if e.Detailed() {
 				printStatus(p, s)
+			} else {
+				printStatusSummary(p, s)
 			}
 		},
 		Verdict: func(s *api.Status) error {
@@ -80,8 +93,8 @@ Exit codes:
 			return nil
 		},
 	}.Command(e)
-	cli.WaitFlag(cmd, &wait, 5*time.Minute, "the node is healthy and its peers are connected")
-	e.VerboseFlag(cmd, "show all details")
+	cli.WaitFlag(cmd, &wait, 5*time.Minute, "all is healthy and the peers are connected")
+	e.DetailsFlag(cmd, "show all details")
 	cmd.MarkFlagsMutuallyExclusive("wait", "watch")
 	return cmd
 }
@@ -90,6 +103,10 @@ func printStatus(p *render.Printer, s *api.Status) {
 	if !s.OK || len(s.Degraded)+len(s.Services) > 0 {
 		p.Printf("\n")
 	}
+	if s.Findings != nil {
+		p.Printf("Details of %s, which asked the other nodes:\n", render.Printable(s.Cluster+"/"+s.Node))
+	}
+
 	pods := "pod CIDR " + s.PodCIDR
 	if s.NodeNumber != 0 {
 		pods = fmt.Sprintf("node number %d, pods routed by address", s.NodeNumber)
@@ -167,7 +184,10 @@ func printStatus(p *render.Printer, s *api.Status) {
 
 // reportsPeer reports whether the reasons why a peer is not connected are among the problems.
 func reportsPeer(s *api.Status, peer string) bool {
-	return slices.ContainsFunc(s.ProblemDetails, func(p api.Problem) bool { return p.ID == problem.Peer && p.Cluster == peer })
+	return slices.ContainsFunc(s.ProblemDetails, func(p api.Problem) bool {
+		about := p.Subject == problem.Subject{Kind: problem.Cluster, Name: peer}
+		return (p.ID == problem.Peer && p.Cluster == peer) || (p.ID == problem.Unknown && about)
+	})
 }
 
 // kubernetesText summarizes the node's Kubernetes connection in one line.

@@ -11,6 +11,7 @@ import (
 	"causeway/internal/problem"
 	"causeway/k8s/install"
 	"causeway/observe/api"
+	"causeway/observe/overview/incident"
 )
 
 // checkCA adds a missing CA Secret to a cluster's status. Agents may not read
@@ -32,6 +33,9 @@ func checkCA(ctx context.Context, e *cli.Env, cmd *cobra.Command, s *api.Status)
 		WithCode(problem.CodeCAMissing)
 	s.AddProblems(api.ProblemOf(missing))
 	s.OK = false
+	if f := s.Findings; f != nil {
+		f.Causes = append(f.Causes, incident.CauseOf(api.ProblemOf(missing)))
+	}
 }
 
 // IsCAMissing reports whether a context's CA Secret is known to be missing.

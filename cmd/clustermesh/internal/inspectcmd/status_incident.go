@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"causeway/cmd/clustermesh/internal/render"
+	"causeway/internal/problem"
 	"causeway/internal/shell"
 	"causeway/observe/api"
 	"causeway/observe/overview/incident"
@@ -28,7 +29,11 @@ type verdictView struct {
 
 func (v verdictView) print(s *api.Status) {
 	found := incident.Of(s)
-	v.Printf("%s: %s\n", render.Printable(s.Cluster+"/"+s.Node), v.verdict(s))
+	subject := s.Cluster
+	if s.Findings == nil {
+		subject += "/" + s.Node
+	}
+	v.Printf("%s: %s\n", render.Printable(subject), v.verdict(s, found))
 
 	for _, cause := range found.Causes {
 		v.printCause(cause)
@@ -48,10 +53,12 @@ func (v verdictView) print(s *api.Status) {
 	}
 }
 
-// verdict keeps "ok" for a node whose Services are in trouble, because the exit code is the
-// node's: one application must not fail an upgrade.
-func (v verdictView) verdict(s *api.Status) string {
+// verdict keeps "ok" for a mesh whose Services are in trouble, because the exit code is the
+// mesh's: one application must not fail an upgrade.
+func (v verdictView) verdict(s *api.Status, found incident.Incident) string {
 	switch {
+	case found.IsUnknown():
+		return v.Paint(render.Yellow, "unknown")
 	case !s.OK:
 		return v.Paint(render.Red, "problems")
 	case len(s.Degraded) > 0:
@@ -89,18 +96,18 @@ func countServices(services []api.Event, more int) string {
 
 func (v verdictView) printCause(c incident.Cause) {
 	color := render.Red
-	if c.Degraded {
+	if c.Degraded || c.ID == problem.Unknown {
 		color = render.Yellow
 	}
 
 	// A problem that is its own cause keeps its line, which scripts may match. Its age
-	// goes in front on a terminal, where the line may be wrapped.
+	// goes in front in the summary, where the line may be wrapped.
 	title := causeTitle(v.Printer, c)
 	isProblem := !c.Titled()
 	if isProblem && !v.brief {
 		title = c.Title
 	}
-	v.Item("  - ", color, title+idSuffix(c.ID))
+	v.Item("  - ", color, title+c.ReportedBy.Suffix()+idSuffix(c.ID))
 	if isProblem && !v.brief && !c.Since.IsZero() {
 		v.Item("    ", "", "began "+v.Age(c.Since)+" ago")
 	}

@@ -18,18 +18,20 @@ import (
 // statusPollInterval is the polling interval of status --wait.
 const statusPollInterval = 250 * time.Millisecond
 
-// waitHealthy polls until the node is healthy and all peers are connected, and
+// waitHealthy polls until the status is healthy and all peers are connected, and
 // returns the last status. A timeout is not an error here: pendingProblems
 // explains that status.
-func waitHealthy(ctx context.Context, e *cli.Env, c *api.Client, wait time.Duration) (*api.Status, error) {
+func waitHealthy(
+	ctx context.Context, e *cli.Env, agent string, ask func(context.Context) (*api.Status, error), wait time.Duration,
+) (*api.Status, error) {
 	began := time.Now()
 	bounded, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
 	var last *api.Status
-	lastErr := fmt.Errorf("the agent at %s did not respond within %s", c.Socket(), render.Duration(wait))
+	lastErr := fmt.Errorf("the agent at %s did not respond within %s", agent, render.Duration(wait))
 	told := ""
 	for {
-		s, err := c.Status(bounded)
+		s, err := ask(bounded)
 		if bounded.Err() != nil {
 			break
 		}

@@ -31,7 +31,8 @@ func NewTopCommand(e *cli.Env) *cobra.Command {
 global service. Problems are listed with their fixes.
 
 One agent reports every cluster, but only the paths to and from its own. Use --all-contexts to
-query an agent in each cluster and see all paths.
+query an agent in each cluster and see all paths. The problems are those of all nodes of
+each queried cluster, or with --node of that node.
 
 Keys: up and down select a service, enter opens it, / filters by name, s changes the sort order,
 and q quits. If the output is not a terminal, the overview is printed once.
@@ -88,14 +89,14 @@ func topSources(e *cli.Env, cmd *cobra.Command) (all sources, err error) {
 		if err != nil {
 			return nil, err
 		}
-		return sources{{from: c.Socket(), flags: agentFlags("", cmd), client: c}}, nil
+		return sources{{from: c.Socket(), flags: agentFlags("", cmd), client: cli.UnlessNode(cmd, c)}}, nil
 	}
 	for _, name := range names {
 		c, err := e.InCluster(cmd, name, "")
 		if err != nil {
 			return nil, err
 		}
-		all = append(all, source{from: name, flags: agentFlags(name, cmd), client: c})
+		all = append(all, source{from: name, flags: agentFlags(name, cmd), client: cli.UnlessNode(cmd, c)})
 	}
 	return all, nil
 }
@@ -108,8 +109,6 @@ func (s sources) close() {
 
 // views queries all agents concurrently. Detail names a service to fetch in full.
 func (s sources) views(ctx context.Context, detail string) []overview.View {
-	ctx, cancel := context.WithTimeout(ctx, topTimeout)
-	defer cancel()
 	views := make([]overview.View, len(s))
 	var requested sync.WaitGroup
 	for i := range s {
@@ -124,11 +123,18 @@ func (s *source) view(ctx context.Context, detail string) overview.View {
 		GotConn: func(got httptrace.GotConnInfo) { s.relay, _ = got.Conn.(pollLimited) },
 	})
 	v := overview.View{From: s.from, Flags: s.flags}
-	v.Status, v.Err = s.client.Status(ctx)
+
+	// Each request has its own time, because each may wait for a node that does not answer.
+	bounded, cancel := context.WithTimeout(ctx, topTimeout)
+	defer cancel()
+	v.Status, v.Err = s.client.Status(bounded)
 	if v.Err != nil {
 		return v
 	}
-	summary, err := s.client.ServiceSummary(ctx, detail)
+
+	bounded, cancel = context.WithTimeout(ctx, topTimeout)
+	defer cancel()
+	summary, err := s.client.ServiceSummary(bounded, detail)
 	if err != nil {
 		v.Err = err
 		return v

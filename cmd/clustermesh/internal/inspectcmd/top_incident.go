@@ -44,6 +44,7 @@ func incidentOf(views []overview.View) (in meshIncident) {
 				in.causes = append(in.causes, reportedCause{cause, []string{v.Status.Cluster}})
 			} else {
 				in.causes[i].by = append(in.causes[i].by, v.Status.Cluster)
+				in.causes[i].ReportedBy = in.causes[i].ReportedBy.And(cause.ReportedBy)
 			}
 		}
 	}
@@ -79,6 +80,9 @@ func (in meshIncident) draw(p *render.Printer, width, height int) {
 
 	for _, c := range in.causes[:causes] {
 		text := causeTitle(p, c.Cause)
+		if !c.ReportedBy.All {
+			text += c.ReportedBy.Suffix()
+		}
 		if !c.Titled() {
 			text = strings.Join(c.by, ", ") + ": " + text
 		}

@@ -120,7 +120,7 @@ func uiSources(e *cli.Env, cmd *cobra.Command, clients *UIClients) (sources []ui
 		if err != nil {
 			return nil, err
 		}
-		sources = append(sources, ui.Source{clients.agent(name, client, streaming, contextFlags(cmd, name)...)})
+		sources = append(sources, ui.Source{clients.agent(name, cli.UnlessNode(cmd, client), streaming, contextFlags(cmd, name)...)})
 	}
 	if e.AllContexts {
 		sources = installedContexts(cmd.Context(), e, sources)
@@ -177,7 +177,7 @@ func localUISource(e *cli.Env, cmd *cobra.Command, clients *UIClients) (ui.Sourc
 		if client.Socket() != api.DefaultSocket {
 			flags = []string{"--socket", client.Socket()}
 		}
-		return ui.Source{clients.agent("at "+client.Socket(), client, client, flags...)}, nil
+		return ui.Source{clients.agent("at "+client.Socket(), client.ForCluster(), client, flags...)}, nil
 	}
 	source := ui.Source{clients.BedAgent(dir, node, client)}
 	var elsewhere ui.Source

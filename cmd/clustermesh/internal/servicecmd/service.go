@@ -26,12 +26,25 @@ func NewServiceCommand(e *cli.Env) *cobra.Command {
 func newServiceListCommand(e *cli.Env) *cobra.Command {
 	var named cli.ServiceRef
 	cmd := cli.Query[[]api.Service]{
-		Use:     "list",
-		Short:   "List Services, merged across clusters",
-		Example: "  clustermesh service list --node east/node1\n  clustermesh service list cart -n shop --watch",
-		Get:     (*api.Client).Services,
-		Watch:   (*api.Client).WatchServices,
-		Print:   printServices,
+		Use:   "list",
+		Short: "List Services, merged across clusters",
+		Long: `List Services with their frontends and backends, and each cluster's share of a global Service's
+traffic. -o wide adds the aliases of peers' cluster IPs.
+
+With a context, the shares and the errors are those of all nodes: a port has a row for each way
+in which nodes serve it, the worst first. A warning names the nodes that did not answer. With
+--node, or on a node without a context, they are that node's alone.`,
+		Example:    "  clustermesh service list --node east/node1\n  clustermesh service list cart -n shop --watch",
+		ForCluster: true,
+		Get:        (*api.Client).Services,
+		Watch:      (*api.Client).WatchServices,
+		Print: func(p *render.Printer, services []api.Service) {
+			printServices(p, services, e.Wide())
+			if len(services) > 0 && services[0].Unanswered.Count > 0 {
+				e.Warnf("the shares and errors of %s are unknown: see clustermesh status",
+					render.Printable(services[0].Unanswered.String()))
+			}
+		},
 		Filter: func(all []api.Service, only cli.Selection) []api.Service {
 			return slices.DeleteFunc(all, func(s api.Service) bool {
 				if only.Name == "" {
@@ -53,17 +66,22 @@ func newServiceListCommand(e *cli.Env) *cobra.Command {
 	return cmd
 }
 
-func printServices(p *render.Printer, services []api.Service) {
+func printServices(p *render.Printer, services []api.Service, wide bool) {
 	slices.SortStableFunc(services, func(a, b api.Service) int {
 		return strings.Compare(a.ShownName().String(), b.ShownName().String())
 	})
 
-	if p.Width > 0 {
-		printBriefServices(p, services)
-	} else {
+	if wide {
 		p.Table(ServiceTable(services))
+	} else {
+		printBriefServices(p, services)
 	}
-	if shares := sharesTable(services); len(shares.Rows) > 0 {
+
+	shares := sharesTable(services)
+	if slices.ContainsFunc(services, func(s api.Service) bool { return len(s.Views) > 0 }) {
+		shares = viewsTable(services)
+	}
+	if len(shares.Rows) > 0 {
 		p.Printf("\n")
 		p.Table(shares)
 	}
@@ -81,10 +99,7 @@ func sharesTable(services []api.Service) *render.Table {
 				continue
 			}
 			f.ServicePort.Service = lb.ShownName(f.ServicePort.Service, s.Import)
-			row := [3]string{f.ServicePort.String(), "L4", f.Serving.String()}
-			if f.Proxied() {
-				row[1] = "L7"
-			}
+			row := [3]string{f.ServicePort.String(), f.Level(), f.Serving.String()}
 			if !shown[row] {
 				shown[row] = true
 				t.Add(row[0], row[1], row[2])
@@ -92,6 +107,21 @@ func sharesTable(services []api.Service) *render.Table {
 		}
 		for _, r := range s.Routed {
 			t.Add(r.Port.String(), r.Proxy, r.Serving.String())
+		}
+	}
+	return t
+}
+
+// viewsTable is sharesTable for all nodes of a cluster.
+func viewsTable(services []api.Service) *render.Table {
+	t := render.NewTable("GLOBAL SERVICE PORT", "LEVEL", "SHARES", "NODES")
+	t.Optional("LEVEL")
+	for _, s := range services {
+		for _, view := range s.Views {
+			if view.Serving != nil {
+				view.Port.Service = lb.ShownName(view.Port.Service, s.Import)
+				t.Add(view.Port.String(), view.Level, view.Serving.String(), view.Nodes.String())
+			}
 		}
 	}
 	return t

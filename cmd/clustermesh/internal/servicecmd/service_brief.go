@@ -8,8 +8,8 @@ import (
 	"causeway/observe/api"
 )
 
-// printBriefServices prints the table for a reader at a terminal. Scripts get every
-// frontend, with the state of its entries in the datapath.
+// printBriefServices prints the default table. The wide one has every frontend, with the
+// state of its entries in the datapath.
 func printBriefServices(p *render.Printer, services []api.Service) {
 	brief := slices.Clone(services)
 	omitted := false

@@ -39,7 +39,7 @@ func demoUI(e *cli.Env, cmd *cobra.Command, o testbed.DemoOptions) error {
 		for _, c := range state.Clusters {
 			var source ui.Source
 			for _, n := range c.Nodes {
-				source = append(source, clients.BedAgent(bed.Dir(), c.Name+"/"+n.Name, bed.Client(c.Name, n.Name)))
+				source = append(source, clients.BedAgent(bed.Dir(), c.Name+"/"+n.Name, bed.Client(c.Name, n.Name).ForCluster()))
 			}
 			sources = append(sources, source)
 		}

@@ -32,7 +32,8 @@ var classes = sync.OnceValue(func() map[reflect.Type]class {
 			"Version Cluster Node Encryption Gossip Stores Peers Unreachable Services",
 			"OK Problems Degraded ProblemDetails ClusterID Address PodCIDR Started Datapath NodeNumber PodRanges BigTCP Routing " +
 				"L7 Kubernetes Exporter Tables Refusals Transit Announcements Drained PathCheck Behind Maps Credentials " +
-				"DNSDelegations Federated Resources Companions PolicyMode Migration FormerPeers Acknowledged MoreServices",
+				"DNSDelegations Federated Resources Companions PolicyMode Migration FormerPeers Acknowledged MoreServices " +
+				"Findings",
 		},
 		of[api.EncryptionSummary](): {"Mode Nodes", "*"},
 		of[api.Members]():           {"Nodes Clusters", "*"},
@@ -54,7 +55,7 @@ var classes = sync.OnceValue(func() map[reflect.Type]class {
 		of[api.Mismatch]():       {"ID Message Failing", ""},
 		of[api.BackendCount]():   {"Serving All", ""},
 		of[api.Serving]():        {"Clusters Shares Reason Code Failing", ""},
-		of[api.Service]():        {"Name Import ImportProblem Mismatch Declared Frontends Backends Routes Withheld", "Routed Mistakes Stale"},
+		of[api.Service]():        {"Name Import ImportProblem Mismatch Declared Frontends Backends Routes Withheld", "Routed Mistakes Stale Views Unanswered"},
 		of[lb.Withheld]():        {"Cluster Service Port Missing Client Weaker", ""},
 		of[api.Frontend]():       {"Frontend Status Serving", "Real MaglevFull"},
 		of[api.Backend]():        {"Target Status Pod", ""},

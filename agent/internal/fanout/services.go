@@ -1,0 +1,120 @@
+package fanout
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"hash/fnv"
+
+	"causeway/observe/api"
+	"causeway/observe/overview"
+)
+
+// Nearly all nodes serve nearly all Services alike. So the asking node sends a digest of each
+// of its own views, and the others respond with what differs.
+
+const (
+	digestSize = 8
+	// maxDigests keeps a request within the transport's limit. The views beyond it count as
+	// differences, which only costs more.
+	maxDigests = 16 << 10
+)
+
+// difference is how a node's views differ from those of the asking node.
+type difference struct {
+	// Lacks has the indexes of the digests for which it has no view.
+	Lacks []int             `json:"lacks,omitempty"`
+	Has   []api.ServiceView `json:"has,omitempty"`
+}
+
+// ServiceViews returns how the cluster's nodes serve the Services. The caller must not change it.
+func (m *Mesh) ServiceViews(ctx context.Context) (*overview.ClusterViews, error) {
+	return m.serviceViews.get(ctx, struct{}{}, m.pollServices)
+}
+
+func (m *Mesh) pollServices(ctx context.Context) (*overview.ClusterViews, int) {
+	own := m.cfg.ServiceViews()
+	all := overview.NewClusterViews()
+	self := api.OneNode(m.cfg.Self.String())
+	for _, view := range own {
+		all.Add(view, self)
+	}
+
+	sent := own[:min(len(own), maxDigests)]
+	req := request{Operation: readServices}
+	for _, view := range sent {
+		req.Digests = binary.BigEndian.AppendUint64(req.Digests, digestOf(view))
+	}
+
+	// Those that agree altogether are added at once, so that the work is not nodes times views.
+	var agreeing api.SomeNodes
+	sharing := make([]api.SomeNodes, len(sent))
+	nodes := m.coverage()
+	silent := poll(ctx, m, nodes.asked, func(Node) request { return req }, func(n Node, d difference) {
+		node := api.OneNode(m.fullName(n))
+		for _, view := range d.Has {
+			all.Add(view, node)
+		}
+		if len(d.Lacks) == 0 {
+			agreeing = agreeing.And(node)
+			return
+		}
+
+		lacks := map[int]bool{}
+		for _, i := range d.Lacks {
+			lacks[i] = true
+		}
+		for i := range sent {
+			if !lacks[i] {
+				sharing[i] = sharing[i].And(node)
+			}
+		}
+	})
+	for i, view := range sent {
+		all.Add(view, sharing[i].And(agreeing))
+	}
+
+	missing := nodes.older
+	for _, n := range silent {
+		missing = append(missing, n.Node)
+	}
+	all.Finish(len(nodes.asked)+len(nodes.older), missing)
+	return all, len(nodes.asked)
+}
+
+func digestOf(view api.ServiceView) uint64 {
+	h := fnv.New64a()
+	h.Write([]byte(overview.ViewKey(view)))
+	return h.Sum64()
+}
+
+// differenceFrom compares this node's views with another's digests.
+func (m *Mesh) differenceFrom(digests []byte) (d difference, err error) {
+	if len(digests)%digestSize != 0 {
+		return d, errors.New("rejected the request: its digests are malformed")
+	}
+
+	views := m.cfg.ServiceViews()
+	own := make([]uint64, len(views))
+	alike := make(map[uint64]bool, len(views))
+	for i, view := range views {
+		own[i] = digestOf(view)
+		alike[own[i]] = false
+	}
+
+	for i := range len(digests) / digestSize {
+		digest := binary.BigEndian.Uint64(digests[i*digestSize:])
+		if _, has := alike[digest]; has {
+			alike[digest] = true
+		} else {
+			d.Lacks = append(d.Lacks, i)
+		}
+	}
+
+	for i, view := range views {
+		if !alike[own[i]] {
+			d.Has = append(d.Has, view)
+		}
+	}
+	return d, nil
+}

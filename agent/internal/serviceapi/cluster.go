@@ -1,0 +1,43 @@
+package serviceapi
+
+import (
+	"context"
+	"net/http"
+
+	"causeway/agent/internal/sections"
+	"causeway/observe/api"
+	"causeway/observe/overview"
+)
+
+// RegisterCluster adds the routes that describe the Services for all nodes of the cluster.
+func (s *API) RegisterCluster(r *sections.Registry, poll func(context.Context) (*overview.ClusterViews, error)) {
+	list := func(ctx context.Context) ([]api.Service, error) {
+		views, err := poll(ctx)
+		if err != nil {
+			return nil, err
+		}
+
+		services, _, err := s.services()
+		views.Apply(services)
+		return services, err
+	}
+
+	r.AddClusterRoutes(func(mux *http.ServeMux) {
+		sections.ListCluster(mux, api.PathServices, list)
+		mux.HandleFunc("GET "+api.PathServiceSummary, func(w http.ResponseWriter, r *http.Request) {
+			services, err := list(r.Context())
+			s.answerSummary(w, r, services, err)
+		})
+	})
+}
+
+// Views returns this node's part of those routes.
+func (s *API) Views() []api.ServiceView {
+	// Views have no mismatches, for which every node would otherwise query the peers.
+	quiet := *s
+	quiet.Peers = func() []api.Peer { return nil }
+	quiet.MistakeFinder = nil
+
+	services, _, _ := quiet.services() // It only reads tables.
+	return overview.ViewsOf(services)
+}
