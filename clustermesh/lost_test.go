@@ -128,3 +128,22 @@ func TestOrphansWithoutOwnersExpire(t *testing.T) {
 		t.Error("the pods have lost their identity")
 	}
 }
+
+func TestAForgottenNodeGoesAfterALoss(t *testing.T) {
+	marker := identity.SyncedKey("west", "node2")
+	put := putEvent(marker, identity.EncodeNodeMarker(identity.NodeMarker{}))
+
+	// A watch may deliver the marker and its deletion together.
+	for _, batches := range [][][]kvstore.Event{{{put, deleteEvent(marker)}}, {{put}, {deleteEvent(marker)}}} {
+		m, deletions := beforeLoss(t)
+		m.apply(101, false, put)
+		m.apply(2, true, append(deletions, deleteEvent(marker))...)
+		m.apply(3, false, clusterEvent(), nodeEvent(machineAt("node1", 1, 5)))
+		m.wantRows("after the loss", "[node1@5 node2@5], 2 pods, 2 backends, 1 names")
+
+		for i, events := range batches {
+			m.apply(int64(4+i), false, events...)
+		}
+		m.wantRows("after node2 is forgotten", "[node1@5], 1 pods, 1 backends, 0 names")
+	}
+}

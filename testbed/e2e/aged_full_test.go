@@ -57,7 +57,7 @@ func TestExposedPortOnFullTables(t *testing.T) {
 			b.Fatalf("the table for %d connections took %d", smallTables, len(leaked))
 		}
 	}
-	b.waitPrinted("east/node1", "policy-connections", "status")
+	b.waitPrinted("east/node1", "policy-connections", "status", "--verbose")
 	b.wantAlive("in the full table", append(leaked, kept...))
 	b.wantWithout("the server", b.command("east/node1", "clustermesh", "service", "exposed"), "not-ready")
 	for _, c := range leaked {
@@ -83,7 +83,7 @@ func (b agedBed) fillTable(resource string, kind idleKind) {
 		b.Errorf("one pod got %d connections of %d", n, smallTables)
 	}
 	for _, text := range []string{resource, "default/hog"} {
-		b.waitPrinted("east/node1", text, "status")
+		b.waitPrinted("east/node1", text, "status", "--verbose")
 	}
 	b.waitPrinted("east/node1", `"resource-exhausted"`, "status", "-o", "json")
 	const modest = smallTables / 20

@@ -52,7 +52,7 @@ func TestPodsBehindAProxyHaveTheirOwnShares(t *testing.T) {
 
 	b.eventually("status names the proxy's node", func() string {
 		open(hog, 5)
-		if out, _ := run(t, b.bed, "east/node2", "clustermesh", "status"); !strings.Contains(out, "a client of the proxy on east/node1") {
+		if out, _ := run(t, b.bed, "east/node2", "clustermesh", "status", "--verbose"); !strings.Contains(out, "a client of the proxy on east/node1") {
 			return out
 		}
 		return ""

@@ -39,7 +39,7 @@ func TestBigTCPFollowsTheMesh(t *testing.T) {
 		m.configure(identity.NodeName{Cluster: "east", Node: "node1"}, func(c *agent.Config) { c.BigTCP = mode })
 	}
 
-	m.waitPrinted(node, "on (mode auto), 192 KiB for IPv4", "status")
+	m.waitPrinted(node, "on (mode auto), 192 KiB for IPv4", "status", "--verbose")
 	east := m.server("east", "node1", "a")
 	west := m.server("west", "node1", "a")
 	if out := hasLimit(pod, "eth0", on); out != "" {
@@ -49,7 +49,7 @@ func TestBigTCPFollowsTheMesh(t *testing.T) {
 	waitLimit(pod, "eth0", on)
 
 	m.connect("east", "west")
-	m.waitPrinted(node, "off (mode auto): tunnels to cluster west are encrypted", "status")
+	m.waitPrinted(node, "off (mode auto): tunnels to cluster west are encrypted", "status", "--verbose")
 	waitLimit(pod, "eth0", off)
 	waitLimit(node, "eth0", off)
 	var status api.Status
@@ -61,7 +61,7 @@ func TestBigTCPFollowsTheMesh(t *testing.T) {
 	}
 
 	setMode(api.BigTCPOn)
-	m.waitPrinted(node, "some paths are slower", "status")
+	m.waitPrinted(node, "some paths are slower", "status", "--verbose")
 	waitLimit(pod, "eth0", on)
 	m.allTalk(east, west)
 	m.command(pod, "sh", "-c", "head -c 8000000 /dev/zero | curl -fsS -m 60 -o /dev/null --data-binary @- http://"+west.Address.String()+":8080/")

@@ -173,7 +173,7 @@ func TestOperatorSeesWhyTrafficMoves(t *testing.T) {
 
 		b.waitPrinted("east/node1", c.list, "service", "list", name)
 		b.waitPrinted("east/node1", "suspect: failing", "l7", "stats", "default/"+name)
-		b.waitPrinted("east/node1", name+":80/TCP: east fails most requests", "status")
+		b.waitPrinted("east/node1", name+":80/TCP: east fails most requests", "status", "--verbose")
 		b.waitPrinted("east/node1", c.list, "troubleshoot", "service/default/"+name)
 		// This node has no client, so it knows only the flows.
 		b.waitPrinted("east/node2", c.findings, "troubleshoot", "service/default/"+name)

@@ -115,7 +115,7 @@ func TestRoutedByAddress(t *testing.T) {
 	b.waitServed(b.bed.Internals().NodeNS("east", "node2"), b.aliasIn("east", "west", west.Address), "west/a")
 	b.waitServers(east, b.declare(shop, "west", "east")[0], false, "east/a", "west/a")
 
-	b.waitPrinted("east/node1", "pods routed by address in 172.29.0.0/16", "status")
+	b.waitPrinted("east/node1", "pods routed by address in 172.29.0.0/16", "status", "--verbose")
 	b.waitPrinted("east/node1", "by address", "node", "list")
 	b.waitPrinted("east/node1", "(real: "+west.Address.String()+")", "address", "list", west.Address.String())
 	b.waitPrinted("east/node1", b.aliasIn("east", "west", west.Address).String()+":8080) TCP via default/shop  established, east/node1 → west/node2",
@@ -232,7 +232,7 @@ func TestRoutedByAddressInAMixedMesh(t *testing.T) {
 
 	// A restarted node keeps its number, and so its tunnel addresses.
 	number := func() string {
-		_, rest, _ := strings.Cut(b.command("east/node1", "clustermesh", "status", "--wait", "1m"), "node number")
+		_, rest, _ := strings.Cut(b.command("east/node1", "clustermesh", "status", "--verbose", "--wait", "1m"), "node number")
 		return strings.Fields(rest)[0]
 	}
 	before := number()

@@ -223,7 +223,7 @@ func testChainedEncryption(t *testing.T, network testbed.Network) {
 	m.wantOnWire(true, paths)
 	m.withoutLoss("switching on", paths, func() {
 		setMode("node1", identity.EncryptAll)
-		m.waitPrinted("east/node1", "pod traffic with node node2 is not encrypted", "status")
+		m.waitPrinted("east/node1", "pod traffic with node node2 is not encrypted", "status", "--verbose")
 		setMode("node2", identity.EncryptAll)
 		m.awaitWire(false, paths["node to pod"])
 	})
@@ -264,7 +264,7 @@ func testChainedEncryption(t *testing.T, network testbed.Network) {
 	if _, err := fetch(pods.from, pods.to.String()); err == nil {
 		t.Error("a request passed while WireGuard was blocked")
 	}
-	m.waitPrinted("east/node1", "(WireGuard)", "status")
+	m.waitPrinted("east/node1", "(WireGuard)", "status", "--verbose")
 	m.command("east/node2", "nft", "delete table ip fw")
 	m.waitServed(pods.from, b.Address, "east/b")
 	m.eventually("status is ok", func() string {
@@ -310,7 +310,7 @@ func TestUnknownPodsGetNoPlaintext(t *testing.T) {
 		c.Encryption.Mode = identity.EncryptAll
 		usePodSubnet(c)
 	})
-	if status := m.command("east/node1", "clustermesh", "status", "--wait", "1m"); strings.Contains(status, "not encrypted") {
+	if status := m.command("east/node1", "clustermesh", "status", "--verbose", "--wait", "1m"); strings.Contains(status, "not encrypted") {
 		t.Errorf("status warns:\n%s", status)
 	}
 	m.waitServed(pods.from, mustState(t, m.bed).Clusters[0].VM, "east/vm")
@@ -423,7 +423,7 @@ func testKubernetesChainedEncryption(t *testing.T, network testbed.Network) {
 	fresh := pathTo(client, addr(ipsOf("new")[0]))
 	m.wantNoLeak("to a new pod", fresh, service)
 	m.awaitWire(false, fresh)
-	k.awaitOutput(func() (string, error) { return k.clustermesh("status", "--context", "east") }, "encryption all")
+	k.awaitOutput(func() (string, error) { return k.clustermesh("status", "--verbose", "--context", "east") }, "encryption all")
 	upgrade("inter-cluster")
 	if network == testbed.NetworkAWS {
 		upgrade("all")
@@ -443,7 +443,7 @@ func TestChainedClusterReportsItsBlockedTunnel(t *testing.T) {
 
 	// Calico has the default port.
 	m.command("east/node2", "nft", "table inet blocked { chain in { type filter hook prerouting priority -300; udp dport 4799 drop; }; }")
-	m.waitPrinted("east/node1", "UDP port 4799 (VXLAN)", "status")
+	m.waitPrinted("east/node1", "UDP port 4799 (VXLAN)", "status", "--verbose")
 }
 
 // The proxy's requests leave the primary plugin's network for the tunnel, and must not lose its encryption.

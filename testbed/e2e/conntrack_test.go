@@ -65,7 +65,7 @@ func TestOnePodCannotTakeAllMasqueradePorts(t *testing.T) {
 	if opened, err := leak(bed.PodNS("east", "client"), 500); err != nil {
 		t.Errorf("the neighbor's connection %d: %v", opened, err)
 	}
-	m.waitPrinted("east/node1", "the heaviest user is default/leaky", "status")
+	m.waitPrinted("east/node1", "the heaviest user is default/leaky", "status", "--verbose")
 	m.waitPrinted("east/node1", "over its share", "bpf", "drops")
 
 	_, err = m.bed.DeletePod(t.Context(), "east", "leaky", 0)

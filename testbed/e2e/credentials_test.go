@@ -175,7 +175,7 @@ func TestNodeIsConfinedAndRevoked(t *testing.T) {
 	holder := mustState(t, m.bed).Clusters[0].KVStore.Address
 	store := n.store(netip.AddrPortFrom(holder, 2379).String())
 	atWest := m.peerStoreOf("node2")
-	m.wantPrinted(m.command("east/node2", "clustermesh", "status"), "credentials per-node, user node:node2:")
+	m.wantPrinted(m.command("east/node2", "clustermesh", "status", "--verbose"), "credentials per-node, user node:node2:")
 	n.wantConfined(store)
 
 	pods := map[string]netip.Addr{}
@@ -222,7 +222,7 @@ func TestNodeIsConfinedAndRevoked(t *testing.T) {
 	m.eventually("all clusters forget the node", func() string { return strings.Join(n.knownAt(), ", ") })
 	wantReach(false, time.Second)
 	m.eventually("its access to west's etcd ends", func() string { return wantDenied(atWest) })
-	m.waitPrinted("east/node2", "was revoked", "status")
+	m.waitPrinted("east/node2", "was revoked", "status", "--verbose")
 	m.wantPrinted(admin("node", "credentials"), "node:node1:", "revoked")
 	// The node is still running, and must not hold up the rotation of the gossip keys.
 	for _, node := range []string{"east/node1", "west/node1"} {
@@ -276,7 +276,7 @@ func TestMachinesMigrate(t *testing.T) {
 		}
 		m.start(etcd)
 		for _, node := range []string{"east/node1", "east/node2"} {
-			m.waitPrinted(node, "credentials per-node, user node:", "status")
+			m.waitPrinted(node, "credentials per-node, user node:", "status", "--verbose")
 			m.command(node, "clustermesh", "status", "--wait", "1m")
 		}
 	})

@@ -20,7 +20,7 @@ func TestDeadClusterLeavesOtherPeersConnected(t *testing.T) {
 	m.command("east/node1", "clustermesh", "status", "--wait", "1m")
 	m.kill(testbed.Victim{Kind: "cluster", Cluster: "north"})
 	m.kill(testbed.Victim{Kind: "node", Cluster: "west", Node: "node1"})
-	m.waitPrinted("east/node1", "north is unreachable", "status")
+	m.waitPrinted("east/node1", "north is unreachable", "status", "--verbose")
 	// Prometheus' interval: frequent polling would keep the reports fresh.
 	scrapes := time.Tick(15 * time.Second)
 	for range 3 {
@@ -28,7 +28,7 @@ func TestDeadClusterLeavesOtherPeersConnected(t *testing.T) {
 		m.wantPrinted(m.command("east/node1", "sh", "-c", "clustermesh metrics | grep peer_connected"),
 			`causeway_peer_connected{cluster="west"} 1`, `causeway_peer_connected{cluster="north"} 0`)
 	}
-	out, _ := run(t, m.bed, "east/node1", "clustermesh", "status")
+	out, _ := run(t, m.bed, "east/node1", "clustermesh", "status", "--verbose")
 	if regexp.MustCompile(`north/node.*alive|\d\d% packet loss to cluster west`).MatchString(out) {
 		t.Errorf("status reports a dead node as alive, or as packet loss:\n%s", out)
 	}

@@ -39,7 +39,7 @@ func TestStoreDiskFillsUp(t *testing.T) {
 	defer other.Close()
 	must(unix.Fallocate(int(other.Fd()), 0, 0, int64(disk.Bavail)*disk.Bsize-50<<20))
 	for _, node := range []string{"east/node1", "west/node1"} {
-		m.waitPrinted(node, "etcd of cluster east: etcd's disk has", "status")
+		m.waitPrinted(node, "etcd of cluster east: etcd's disk has", "status", "--verbose")
 	}
 	m.wantConnected("west", "east")
 	m.wantConnected("east", "west")

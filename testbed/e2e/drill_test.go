@@ -225,7 +225,7 @@ func (d *drill) perform(lost, event string) {
 	case "noticed":
 		d.awaitAnswer("while it is empty", lost, publicName, "SERVFAIL")
 		for _, peer := range othersThan(lost) {
-			d.waitPrinted(peer+"/node1", "kvstore restore", "status")
+			d.waitPrinted(peer+"/node1", "kvstore restore", "status", "--verbose")
 		}
 	case "rejoined": // without backends
 		d.awaitServing(othersThan(lost)[0], othersThan(lost)...)

@@ -170,7 +170,7 @@ func TestExposedNginx(t *testing.T) {
 	leaves("a hung nginx", first, 5*time.Second, func() { signal(syscall.SIGSTOP) })
 	signal(syscall.SIGCONT)
 	leaves("a stopped nginx", first, 5*time.Second, func() { signal(syscall.SIGTERM) })
-	m.until(firstHost, "clustermesh status", "nothing listens on port 8080/TCP")
+	m.until(firstHost, "clustermesh status --verbose", "nothing listens on port 8080/TCP")
 
 	m.inject(m.bed.Nodes().Reboot(t.Context(), "west", "node1"))
 	startNginx(firstHost)
@@ -250,7 +250,7 @@ func TestExposedServerAccess(t *testing.T) {
 		m.until(exposeClient, fetch, "west/vm")
 		m.sh(firstHost, "iptables -S INPUT", "-i cwx+")
 		m.sh(firstHost, `nft 'add table inet mine; add chain inet mine in { type filter hook input priority 0; }; add rule inet mine in tcp dport 8080 drop'`)
-		m.until(firstHost, "clustermesh status", "firewall accepts the interfaces cwx*")
+		m.until(firstHost, "clustermesh status --verbose", "firewall accepts the interfaces cwx*")
 		m.sh(firstHost, "nft flush ruleset; ip link del cwx1")
 		m.until(exposeClient, fetch, "west/vm")
 	})

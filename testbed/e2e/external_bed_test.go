@@ -138,7 +138,7 @@ func (e externalBed) awaitForwarders(name string, count int) (found []api.Backen
 // awaitReason waits until east's status and troubleshoot say why a backend is not offered.
 func (e externalBed) awaitReason(service, reason string) {
 	e.Helper()
-	for _, args := range [][]string{{"status"}, {"troubleshoot", "service/" + service}} {
+	for _, args := range [][]string{{"status", "--verbose"}, {"troubleshoot", "service/" + service}} {
 		e.await(args[0], func() error {
 			out, err := e.cli("east", args...)
 			if text := strings.Join(strings.Fields(fmt.Sprint(out, err)), " "); !strings.Contains(text, reason) {

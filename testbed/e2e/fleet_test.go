@@ -144,7 +144,7 @@ func TestBoundaryOutlastsItsRegion(t *testing.T) {
 		"/l4": l4, "/l7": l7, "/gateway": b.gateways, "/mirror": routed, "/retry": routed, "/detour": routed,
 	}
 	b.awaitResults("at first", "ohio", routed, "/detour", "500")
-	b.waitPrinted("ohio/node1", "default/anywhere may use cluster ohio, outside the boundary of default/routed", "status")
+	b.waitPrinted("ohio/node1", "default/anywhere may use cluster ohio, outside the boundary of default/routed", "status", "--verbose")
 	for _, path := range []string{"/l4", "/l7", "/gateway"} {
 		b.awaitResults("at first", "paris", bounded[path], path, "paris")
 		b.awaitResults("at first", "ohio", bounded[path], path, "berlin", "paris")

@@ -178,12 +178,12 @@ func TestNarrowPathWithinACluster(t *testing.T) {
 			}
 			return ""
 		})
-		m.waitPrinted("east/node1", "the MTU within this cluster is reduced to 1410 bytes", "status")
+		m.waitPrinted("east/node1", "the MTU within this cluster is reduced to 1410 bytes", "status", "--verbose")
 		upload.end()
 
 		m.inject(m.bed.HealAll(t.Context()))
 		m.eventually("the full MTU returns", func() string {
-			if status := m.command("east/node1", "clustermesh", "status"); strings.Contains(status, "is reduced") {
+			if status := m.command("east/node1", "clustermesh", "status", "--verbose"); strings.Contains(status, "is reduced") {
 				return status
 			}
 			return ""

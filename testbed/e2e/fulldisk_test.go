@@ -95,7 +95,7 @@ func TestUnwritableStateDir(t *testing.T) {
 			defer cancel()
 			started := make(chan error, 1)
 			go func() { started <- m.bed.Start(ctx, agent) }() // waits for health until canceled
-			m.waitPrinted("east/node1", problem, "status")
+			m.waitPrinted("east/node1", problem, "status", "--verbose")
 			cancel()
 			<-started
 			m.server("west", "node1", "later")

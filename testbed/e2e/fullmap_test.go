@@ -53,13 +53,13 @@ func TestFullMap(t *testing.T) {
 	}
 	m.wantAll(m.during("east", 50, func() {
 		second := m.overfill()
-		m.waitPrinted("east/node1", problem, "status")
+		m.waitPrinted("east/node1", problem, "status", "--verbose")
 		m.waitPrinted("east/node1", `"map-full"`, "status", "-o", "json")
 		m.deleteWide("first")
 		recovered(second)
 
 		third := m.declare(wideService("third"), "west", "east")[0]
-		m.waitPrinted("east/node1", problem, "status")
+		m.waitPrinted("east/node1", problem, "status", "--verbose")
 		m.configure(identity.NodeName{Cluster: "east", Node: "node1"}, func(c *agent.Config) { c.Maps.Backends = 1_000_000 })
 		recovered(third)
 	}), nil, "east", "west")

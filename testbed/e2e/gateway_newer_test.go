@@ -29,7 +29,7 @@ func TestKubernetesGatewayWithANewerCRD(t *testing.T) {
 	awaitStatus := func(reported bool) {
 		t.Helper()
 		s.eventually(fmt.Sprintf("status names the field: %t", reported), func() string {
-			out, code := run(t, bed, "east/node1", "clustermesh", "status")
+			out, code := run(t, bed, "east/node1", "clustermesh", "status", "--verbose")
 			if code != 0 || strings.Contains(out, "spec.listeners[1].filters") != reported {
 				return out
 			}

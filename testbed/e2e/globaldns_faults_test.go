@@ -156,7 +156,7 @@ func TestGlobalDNSAvoidsDeadAddresses(t *testing.T) {
 		b.declare(publicService, c)
 		b.command(c+"/node1", "sh", "-c", `printf %s "$0" | clustermesh gateway apply -f -`, gateway)
 		if c == "east" {
-			b.waitPrinted("east/node1", "also served by west, where it is not declared", "status")
+			b.waitPrinted("east/node1", "also served by west, where it is not declared", "status", "--verbose")
 			b.awaitAnswer("while only east declares it", "west", publicName, "SERVFAIL")
 		}
 	}

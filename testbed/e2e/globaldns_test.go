@@ -273,7 +273,7 @@ func (b *publicBed) wantCheck(code int, text string) {
 func (b *publicBed) wantStatus(text string) {
 	b.Helper()
 	b.eventually(fmt.Sprintf("west's status has %q", text), func() string {
-		if out, _ := run(b.T, b.bed, "west/node1", "clustermesh", "status"); !strings.Contains(out, text) {
+		if out, _ := run(b.T, b.bed, "west/node1", "clustermesh", "status", "--verbose"); !strings.Contains(out, text) {
 			return "it is:\n" + out
 		}
 		return ""

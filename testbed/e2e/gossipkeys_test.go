@@ -143,7 +143,7 @@ func TestPeersRepairTheGossipKeysOfAnOldBackup(t *testing.T) {
 	m.inject(m.store("west").Put(t.Context(), lock, []byte("test")))
 	m.loseGossipKeys(backup)
 	differ := fmt.Sprintf("the gossip keys differ: this node encrypts with %s, and west/node1 with %s", old, current)
-	m.waitPrinted("east/node1", differ, "status")
+	m.waitPrinted("east/node1", differ, "status", "--verbose")
 	m.waitPrinted("east/node1", differ, "troubleshoot", "west")
 
 	m.inject(m.store("west").Delete(t.Context(), lock))

@@ -196,7 +196,7 @@ func (h *meshHandover) loseEtcd() {
 		h.kubectl("--context", "east", "-n", "causeway-system", "delete", "pod",
 			"-l", "app.kubernetes.io/component=agent", "--field-selector", "spec.nodeName=node1")
 		h.eventually("the stage of the restarted agent", func() string {
-			if out, _ := h.clustermesh("status", "--dir", h.bed.Dir(), "--node", "east/node1"); !strings.Contains(out, "partial (") {
+			if out, _ := h.clustermesh("status", "--verbose", "--dir", h.bed.Dir(), "--node", "east/node1"); !strings.Contains(out, "partial (") {
 				return "status prints " + out
 			}
 			return ""

@@ -29,7 +29,7 @@ func TestHostAccess(t *testing.T) {
 	b.works("vm2")
 
 	const client = "east/pod:client"
-	own := strings.TrimSpace(b.on("vm2", `clustermesh status | sed -n 's|.*, address \([0-9.]*\),.*|\1|p'`)) + ":8080"
+	own := strings.TrimSpace(b.on("vm2", `clustermesh status --verbose | sed -n 's|.*, address \([0-9.]*\),.*|\1|p'`)) + ":8080"
 	callOwn := "curl -sS -m 2 " + own
 	datagram := func(to string) string { return "echo datagram | socat -t 1 - UDP:" + to + " | grep datagram" }
 	b.stage("flows and troubleshoot", func(b joinBed) {

@@ -86,7 +86,7 @@ func TestHostDNS(t *testing.T) {
 	})
 	b.step("nsswitch", func(b namesBed) {
 		b.sh("sed -i 's/^hosts:.*/hosts: files/' /etc/nsswitch.conf")
-		b.soon("clustermesh status", "/etc/nsswitch.conf")
+		b.soon("clustermesh status --verbose", "/etc/nsswitch.conf")
 		b.sh("sed -i 's/^hosts:.*/hosts: files mdns4_minimal [NOTFOUND=return] dns/' /etc/nsswitch.conf; %s", healthy)
 		b.checkNames()
 	})

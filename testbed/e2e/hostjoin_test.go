@@ -72,7 +72,7 @@ func TestHostGroupBehindNAT(t *testing.T) {
 		b.offer("far")
 		b.works("far")
 		atStandIn := func(machine string) string {
-			ip := b.on(machine, `clustermesh status | sed -n 's|.*pod CIDR \([0-9.]*\)/.*|\1|p'`)
+			ip := b.on(machine, `clustermesh status --verbose | sed -n 's|.*pod CIDR \([0-9.]*\)/.*|\1|p'`)
 			return "curl -sS -m 2 http://" + strings.TrimSpace(ip) + ":8080/"
 		}
 		for _, name := range []string{"vm1", "far"} {

@@ -102,7 +102,7 @@ func TestAutoscalingGroup(t *testing.T) {
 	b.stage("a clone stays out", func(b joinBed) {
 		stop := b.callSiteInALoop()
 		b.boot("clone", testbed.MachineOptions{CopyOf: member(20)})
-		b.comesTo("clone", "clustermesh status || true", "is a copy of vms/worker20 at "+b.addressOf(member(20)).String())
+		b.comesTo("clone", "clustermesh status --verbose || true", "is a copy of vms/worker20 at "+b.addressOf(member(20)).String())
 		b.on("east/pod:client", "for i in $(seq 40); do "+callSite+"; done")
 		b.prints("clone", "", "clustermesh leave", "the group vms was not changed")
 		if strings.Contains(stop(), b.inResponses("clone")) {
@@ -125,7 +125,7 @@ func TestAutoscalingGroup(t *testing.T) {
 
 		// The first members' CIDRs are free again.
 		b.launch(member(21), token, free)
-		b.prints(member(21), "", "clustermesh status", "pod CIDR")
+		b.prints(member(21), "", "clustermesh status --verbose", "pod CIDR")
 		b.allHealthy("first", member(21))
 	})
 	b.stage("a removed member returns", func(b joinBed) {
@@ -154,7 +154,7 @@ func TestCopyOfAFirstHost(t *testing.T) {
 	stop := b.callSiteInALoop()
 	for _, name := range []string{"staging", "spare"} {
 		b.boot(name, testbed.MachineOptions{CopyOf: "vm1"})
-		b.comesTo(name, "clustermesh status || true", fmt.Sprintf("at %s is a copy of vm1/vm1 at %s", b.addressOf(name), b.addressOf("vm1")))
+		b.comesTo(name, "clustermesh status --verbose || true", fmt.Sprintf("at %s is a copy of vm1/vm1 at %s", b.addressOf(name), b.addressOf("vm1")))
 	}
 	b.rejects("spare", "", "clustermesh join --replace", "power it off first")
 	b.prints("staging", "", "clustermesh leave", "was not changed")
@@ -181,7 +181,7 @@ func TestCopyReplacesAMember(t *testing.T) {
 	b.launch("vm2", b.on("first", "clustermesh node token vm2"), netip.Addr{})
 
 	b.boot("restored", testbed.MachineOptions{CopyOf: "vm2"})
-	b.comesTo("restored", "clustermesh status || true", "is a copy of vms/vm2")
+	b.comesTo("restored", "clustermesh status --verbose || true", "is a copy of vms/vm2")
 	b.do(b.machines.Kill, "vm2")
 	b.on("restored", "clustermesh join --replace")
 	b.comesTo("east/pod:client", callSite, b.inResponses("restored"))
@@ -189,7 +189,7 @@ func TestCopyReplacesAMember(t *testing.T) {
 
 	stop := b.callSiteInALoop()
 	b.do(b.machines.Reboot, "vm2")
-	b.comesTo("vm2", "clustermesh status || journalctl -u causeway-agent", "was replaced")
+	b.comesTo("vm2", "clustermesh status --verbose || journalctl -u causeway-agent", "was replaced")
 	b.on("east/pod:client", "for i in $(seq 100); do "+callSite+"; done")
 	b.prints("vm2", "", "clustermesh leave", "another machine is vm2 now")
 

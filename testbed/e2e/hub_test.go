@@ -146,7 +146,7 @@ func TestConnectThroughAHub(t *testing.T) {
 
 	load.across("the hub's withdrawal and return", func() {
 		m.command("east/node1", "clustermesh", "hub", "deny", "north")
-		m.waitPrinted("west/node2", "the hub east does not relay for north", "status")
+		m.waitPrinted("west/node2", "the hub east does not relay for north", "status", "--verbose")
 		m.command("east/node1", "clustermesh", "hub", "allow", "north")
 		m.waitHubState("west/node2", "north", transit.HubUp)
 	})

@@ -98,7 +98,7 @@ func (b issuerBed) startPair() spiffePair {
 
 func (b issuerBed) awaitStatus(texts ...string) {
 	b.Helper()
-	b.awaitOutput(func() (string, error) { return b.clustermesh("status", "--context", "east") }, texts...)
+	b.awaitOutput(func() (string, error) { return b.clustermesh("status", "--verbose", "--context", "east") }, texts...)
 }
 
 func (b issuerBed) awaitFailingMetric(value string) {

@@ -39,7 +39,7 @@ func TestKernelWireGuard(t *testing.T) {
 	t.Run("failover", func(t *testing.T) {
 		m := newMeshOf(t, testbed.Options{})
 		m.kill(testbed.Victim{Kind: "node", Cluster: "west", Node: "node2"})
-		m.waitPrinted("east/node1", "node west/node2 is ", "status")
+		m.waitPrinted("east/node1", "node west/node2 is ", "status", "--verbose")
 		m.eventually("east withdraws the dead node's backend", func() string {
 			if backends := m.kernel("east", "node1"); len(backends) != 3 {
 				return fmt.Sprint(backends)
@@ -100,7 +100,7 @@ func exerciseKernelWireGuard(m *mesh) {
 
 	victim := testbed.Victim{Kind: "node", Cluster: "west", Node: "node1"}
 	m.kill(victim)
-	m.waitPrinted("east/node1", "unreachable", "status")
+	m.waitPrinted("east/node1", "unreachable", "status", "--verbose")
 	m.start(victim)
 	m.talk(east, m.server("west", "node1", "later"))
 	m.waitHealthy("east", "west")

@@ -50,7 +50,7 @@ func TestKubernetesCiliumPolicyModes(t *testing.T) {
 
 	m.install()
 	const always = "mode always, following Cilium (kube-system/cilium-config)"
-	prints(always, "status")
+	prints(always, "status", "--verbose")
 	prints(always, "upgrade", "--dry-run")
 	toWest := m.remoteURL("east") + "/hostname"
 	toEast := m.remoteURL("west") + "/hostname"
@@ -79,7 +79,7 @@ func TestKubernetesCiliumPolicyModes(t *testing.T) {
 
 	m.system("delete", "configmap", "cilium-config")
 	m.gets("west", toEast, "000")
-	prints("there is no ConfigMap cilium-config", "status")
+	prints("there is no ConfigMap cilium-config", "status", "--verbose")
 	m.must("upgrade", "--context", "west", "--policy-mode", "default")
 	m.gets("west", toEast, "200")
 	m.gets("east", toWest, "000")

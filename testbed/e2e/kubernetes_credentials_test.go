@@ -147,7 +147,7 @@ func TestKubernetesNodeIsConfinedAndRevoked(t *testing.T) {
 	})
 	k.eventually("the shared secrets are replaced", func() string {
 		// Cluster DNS may have run on the revoked node, so the status need not be ok.
-		if out, _ := k.clustermesh("status", "--context", "east", "--node", "node1"); !strings.Contains(out, "credentials per-node") || strings.Contains(out, problem.Certificate) {
+		if out, _ := k.clustermesh("status", "--verbose", "--context", "east", "--node", "node1"); !strings.Contains(out, "credentials per-node") || strings.Contains(out, problem.Certificate) {
 			return "status: " + out
 		}
 		return ""
@@ -197,7 +197,7 @@ func TestKubernetesReleasedMeshMigrates(t *testing.T) {
 	m.waitAnswers("west", all...)
 	wantStatus := func(cluster, text string) {
 		t.Helper()
-		if out := k.must("status", "--context", cluster, "--wait", "2m"); !strings.Contains(out, text) {
+		if out := k.must("status", "--verbose", "--context", cluster, "--wait", "2m"); !strings.Contains(out, text) {
 			t.Errorf("the status of %s lacks %q", cluster, text)
 		}
 	}

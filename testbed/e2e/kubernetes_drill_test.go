@@ -126,7 +126,7 @@ func (d kubeDrill) install() {
 func (d kubeDrill) logOnFailure() {
 	for _, c := range []string{"east", "west"} {
 		if d.Failed() {
-			status, _ := d.clustermesh("status", "--context", c)
+			status, _ := d.clustermesh("status", "--verbose", "--context", c)
 			objects, _ := d.try("", "--context", c, "get", "peerings,pods", "-A", "-o", "wide")
 			logs, _ := d.try("", "--context", c, "-n", "causeway-system", "logs", "--tail=40", "--prefix",
 				"-l", "app.kubernetes.io/component in (agent,controller,setup)")
@@ -172,7 +172,7 @@ func (d kubeDrill) rebuild(shop, billing drillClient, order ...int) {
 	})
 	in.keep("statuses of west", func() string {
 		wait.Sleep(in.ctx, 3*time.Second) // Each costs a process.
-		status, _ := d.clustermesh("status", "--context", "west")
+		status, _ := d.clustermesh("status", "--verbose", "--context", "west")
 		return blamedFirewall(status)
 	})
 	if err := d.bed.Internals().Wipe(d.Context(), "east"); err != nil {

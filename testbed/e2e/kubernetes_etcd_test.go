@@ -74,7 +74,7 @@ func (b *etcdBed) awaitMembers(nodes ...string) {
 		if !slices.Equal(got, want) {
 			return fmt.Sprint("its pods are ", got)
 		}
-		if out, _ := b.clustermesh("status", "--context", "east", "--node", nodes[0]); !strings.Contains(out, "cluster ID") ||
+		if out, _ := b.clustermesh("status", "--verbose", "--context", "east", "--node", nodes[0]); !strings.Contains(out, "cluster ID") ||
 			strings.Contains(out, "[etcd-") {
 			return out
 		}
@@ -94,7 +94,7 @@ func (b *etcdBed) mark() { b.must("drain", "--cluster", "east", "--context", "ea
 
 func (b *etcdBed) wantMark() {
 	b.Helper()
-	if out, _ := b.clustermesh("status", "--context", "east"); !strings.Contains(out, "[cluster-drained]") {
+	if out, _ := b.clustermesh("status", "--verbose", "--context", "east"); !strings.Contains(out, "[cluster-drained]") {
 		b.Errorf("etcd has lost its data:\n%s", out)
 	}
 }
@@ -133,7 +133,7 @@ func (b *etcdBed) drain(node string) {
 func (b *etcdBed) awaitStatus(node, text string) {
 	b.Helper()
 	b.within(etcdWait, "status reports "+text, func() string {
-		if out, _ := b.clustermesh("status", "--context", "east", "--node", node); !strings.Contains(out, text) {
+		if out, _ := b.clustermesh("status", "--verbose", "--context", "east", "--node", node); !strings.Contains(out, text) {
 			return "it prints " + out
 		}
 		return ""

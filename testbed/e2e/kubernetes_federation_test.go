@@ -53,7 +53,7 @@ func TestKubernetesSPIFFEFederation(t *testing.T) {
 	apply("east", spiffePod)
 	apply("west", spiffePod)
 	k.must("connect", "--context", "east", "--to", "west")
-	wantOutput("the trust bundle of cluster west is rejected", "status", "--context", "east")
+	wantOutput("the trust bundle of cluster west is rejected", "status", "--verbose", "--context", "east")
 
 	istio, err := pki.NewAuthority("istio", time.Now())
 	if err != nil {

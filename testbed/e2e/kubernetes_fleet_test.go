@@ -96,7 +96,7 @@ func TestKubernetesFleet(t *testing.T) {
 	k.awaitOutput(func() (string, error) { return k.clustermesh("peers", "--context", "east") },
 		"west: labels area=us (assigned); area=eu (announced)")
 	m.in("east", "annotate", "--overwrite", "service", "shop", "causeway.io/only-clusters=eu")
-	k.awaitOutput(func() (string, error) { return k.clustermesh("status", "--context", "east") },
+	k.awaitOutput(func() (string, error) { return k.clustermesh("status", "--verbose", "--context", "east") },
 		"fleet/shop: it has no backends, because the selector is invalid")
 
 	k.kubectl("--context", "admin", "delete", "peerings", "--all")

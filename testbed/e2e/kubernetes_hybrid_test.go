@@ -51,7 +51,7 @@ func TestKubernetesRoutingIsToggled(t *testing.T) {
 				m.awaitEncapsulation(routing == "tunnel", p)
 			}
 		}
-		k.awaitOutput(func() (string, error) { return k.clustermesh("status", "--context", "east") }, "east")
+		k.awaitOutput(func() (string, error) { return k.clustermesh("status", "--verbose", "--context", "east") }, "east")
 	}
 
 	m.withoutLoss("switching on and off", all, func() {

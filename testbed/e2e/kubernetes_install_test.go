@@ -101,7 +101,7 @@ func TestKubernetesInstall(t *testing.T) {
 
 	t.Run("asked from afar", func(t *testing.T) {
 		k := &kube{T: t, bed: k.bed}
-		if out := k.must("status", "--all-contexts", "--wait", "1m"); !strings.Contains(out, "east:\neast/node") || !strings.Contains(out, "west:\nwest/node") {
+		if out := k.must("status", "--all-contexts", "--wait", "1m"); !strings.Contains(out, "east:\neast: ") || !strings.Contains(out, "west:\nwest: ") {
 			t.Errorf("status of all contexts says %q", out)
 		}
 		// On a busy machine, late probe replies count as lost for a while.

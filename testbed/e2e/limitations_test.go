@@ -51,7 +51,7 @@ func TestScopeHoldsInASharedVPC(t *testing.T) {
 func (k *kube) wantStatus(node, verdict string, texts ...string) {
 	k.Helper()
 	k.within(bootWait, "the status of "+node+" is "+verdict, func() string {
-		out, err := k.clustermesh("status", "--context", "east", "--node", node)
+		out, err := k.clustermesh("status", "--verbose", "--context", "east", "--node", node)
 		return statusProblem(out, err == nil, verdict, texts...)
 	})
 }

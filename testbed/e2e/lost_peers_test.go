@@ -22,7 +22,7 @@ func TestStatusNamesLostPeers(t *testing.T) {
 	wantLost := func(want ...string) {
 		t.Helper()
 		m.eventually("status names the lost peers "+strings.Join(want, ", "), func() string {
-			out, code := run(t, m.bed, "east/node1", "clustermesh", "status")
+			out, code := run(t, m.bed, "east/node1", "clustermesh", "status", "--verbose")
 			var got []string
 			for _, match := range lostPeer.FindAllStringSubmatch(out, -1) {
 				got = append(got, match[1])
@@ -86,7 +86,7 @@ func TestKubernetesStatusNamesLostPeers(t *testing.T) {
 		t.Fatal(err)
 	}
 	k.within(bootWait, "status names the lost peer", func() string {
-		out, err := k.clustermesh("status", "--context", "east", "--node", node)
+		out, err := k.clustermesh("status", "--verbose", "--context", "east", "--node", node)
 		if err == nil || !lostPeer.MatchString(out) {
 			return out
 		}

@@ -139,7 +139,7 @@ func (m *matrixBed) checkPeersAccessControl() {
 		m.Errorf("a connection from before the access control was not reset: %v", err)
 	}
 	const reason = "west requires basicAuth"
-	m.awaitPrinted("east", reason, "status")
+	m.awaitPrinted("east", reason, "status", "--verbose")
 	m.awaitPrinted("east", reason, "troubleshoot", "service/default/pay")
 	m.awaitPrinted("east", reason, "gateway", "explain", "http://pay.test:8402/")
 	m.awaitPrinted("east", "withheld by west (basicAuth)", "service", "list")

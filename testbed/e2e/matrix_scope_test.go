@@ -39,7 +39,7 @@ func (m *matrixBed) reportsHiddenName() error {
 	const want = "global DNS name " + publicName +
 		": the zone is also served by east, where it is not declared, or not exported to west"
 
-	out, err := m.cli("west", "status")
+	out, err := m.cli("west", "status", "--verbose")
 	if err == nil {
 		return fmt.Errorf("status succeeds:\n%s", out)
 	}

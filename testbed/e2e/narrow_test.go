@@ -187,6 +187,6 @@ func (m *mesh) waitPathMTU(want int) {
 // exit code.
 func (m *mesh) statusText(node string) string {
 	m.Helper()
-	out, _ := run(m.T, m.bed, node, "clustermesh", "status")
+	out, _ := run(m.T, m.bed, node, "clustermesh", "status", "--verbose")
 	return out
 }

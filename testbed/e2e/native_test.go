@@ -55,8 +55,8 @@ func (p *nativePair) wantFallback(reason string, fault func()) {
 	if err != nil || (measurePromises && stall > p.stall) {
 		p.Errorf("want a response within %v, got the error %v", p.stall, err)
 	}
-	p.waitPrinted("east/node1", "tunnel to node2: "+reason, "status")
-	p.waitPrinted("east/node2", "tunnel to node1: ", "status")
+	p.waitPrinted("east/node1", "tunnel to node2: "+reason, "status", "--verbose")
+	p.waitPrinted("east/node2", "tunnel to node1: ", "status", "--verbose")
 	p.awaitEncapsulation(true, p.v4)
 }
 
@@ -69,7 +69,7 @@ func TestNativeRouting(t *testing.T) {
 	testenv.Bed(t)
 	t.Parallel()
 	p := newNativePair(t)
-	p.waitPrinted("east/node1", "hybrid: native to 1 of 1 node", "status")
+	p.waitPrinted("east/node1", "hybrid: native to 1 of 1 node", "status", "--verbose")
 	p.awaitEncapsulation(true, pathTo(p.bed.Internals().NodeNS("east", "node1"), p.b.Address))
 	p.wantFallback("probes between pod IPs get no response", p.dropPodIPs)
 	p.awaitEncapsulation(true, p.v6)
@@ -102,8 +102,8 @@ func TestNativeRoutingThroughARouter(t *testing.T) {
 		p.command("east/"+n.Name, "ip", "route", "add", nodes[1-i].Address.String(), "via", gateway, "dev", "eth0", "onlink")
 	}
 	// The router has no IPv6 routes.
-	p.waitPrinted("east/node1", "tunnel to node2: IPv6: probes", "status")
-	p.waitPrinted("east/node2", "tunnel to node1: IPv6: probes", "status")
+	p.waitPrinted("east/node1", "tunnel to node2: IPv6: probes", "status", "--verbose")
+	p.waitPrinted("east/node2", "tunnel to node1: IPv6: probes", "status", "--verbose")
 	p.awaitEncapsulation(true, p.v6)
 	p.awaitEncapsulation(false, p.v4)
 
@@ -174,7 +174,7 @@ func TestNativeRoutingKeepsConnections(t *testing.T) {
 	})
 	step("it is turned off", everyDatagramSize, func() {
 		set("", identity.EncryptInterCluster)
-		p.waitPrinted("east/node1", "does not use hybrid routing", "status")
+		p.waitPrinted("east/node1", "does not use hybrid routing", "status", "--verbose")
 		p.awaitEncapsulation(true, p.v4)
 	})
 
@@ -190,7 +190,7 @@ func TestNativeRoutingKeepsConnections(t *testing.T) {
 	fitting := []int{100, 1300}
 	step("a node requires encryption", fitting, func() {
 		set("", identity.EncryptAll)
-		p.waitPrinted("east/node1", "must be encrypted", "status")
+		p.waitPrinted("east/node1", "must be encrypted", "status", "--verbose")
 		p.awaitWireWith(fitting, false, p.v4)
 		for _, path := range udpOnly {
 			p.wantOnlyDiscoveryLoss(path)

@@ -48,7 +48,7 @@ func TestPeerCannotNameAServerAsItsNode(t *testing.T) {
 		t.Fatalf("west has received a connection to another machine, %s", claimed)
 	}
 	m.waitPrinted("east/node1", datapath.DropUnprovenNode, "bpf", "drops")
-	m.waitPrinted("east/node1", "west/node2 has not proven", "status")
+	m.waitPrinted("east/node1", "west/node2 has not proven", "status", "--verbose")
 
 	wantNode := func(when, pod string) {
 		t.Helper()

@@ -55,7 +55,7 @@ func twoOutagesAndTheirRepair(o *outageRow) {
 
 	west := testbed.Victim{Kind: "cluster", Cluster: "west"}
 	o.must(o.bed.Kill(o.Context(), west))
-	o.wantLead("status", `^east/\S+: problems\n  - west is unreachable, for \d\S+ \[peer-disconnected\]\n`)
+	o.wantLead("status", `^east: problems\n  - west is unreachable, for \d\S+ \(reported by all \d nodes\) \[peer-disconnected\]\n`)
 	o.await("one cause in status", func() error {
 		out, _ := o.cli("east", "status")
 		top, _, _ := strings.Cut(out, "\n\n")
@@ -73,7 +73,7 @@ func twoOutagesAndTheirRepair(o *outageRow) {
 	o.wantStory("unreachable", "again")
 
 	o.apply("west", fmt.Sprintf(cartDeployment, backendPort+1))
-	o.wantLead("status", `^east/\S+: ok, but 1 Service has failed over\n.*default/cart failed over to east, \d\S+ ago: west has no ready backend`)
+	o.wantLead("status", `^east: ok, but 1 Service has failed over\n.*default/cart failed over to east, \d\S+ ago: west has no ready backend`)
 	o.wantAlert(alerts, true)
 	o.apply("west", fmt.Sprintf(cartDeployment, backendPort))
 	o.wantAlert(alerts, false)

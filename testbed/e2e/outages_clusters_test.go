@@ -75,8 +75,8 @@ func differing(inStatus, old, mistake string) func(*outageRow) {
 			_, err := o.platform.cli(context.WithoutCancel(o.Context()), "east", []string{"service", "delete", "default/" + o.name})
 			o.must(err)
 		})
-		o.wantPrinted("east", "status", "service default/"+o.name+": ")
-		o.wantPrinted("east", "status", inStatus)
+		o.wantPrinted("east", "status --verbose", "service default/"+o.name+": ")
+		o.wantPrinted("east", "status --verbose", inStatus)
 	}
 }
 
@@ -106,7 +106,7 @@ func peerWithoutAgents(o *outageRow) {
 		o.must(o.bed.Kill(o.Context(), testbed.Victim{Kind: "agent", Cluster: "west", Node: node}))
 	}
 	o.shown = "none of its agents"
-	o.wantPrinted("east", "status", o.shown)
+	o.wantPrinted("east", "status --verbose", o.shown)
 	o.must(crash())
 	_, err := o.exec(o.otherCluster(), "ip", "link", "delete", "eth0")
 	o.must(err)
@@ -170,7 +170,7 @@ func backendOutsidePodNetwork(o *outageRow) {
   ports: [{port: %d}], endpoints: [{addresses: [%s]}]}`, o.name, o.port, o.external.ip))
 	o.callInEast()
 	o.shown = "west has backends that it cannot export"
-	o.wantPrinted("east", "status", o.shown)
+	o.wantPrinted("east", "status --verbose", o.shown)
 	o.wantCause("east", []string{o.subject}, causes.NotExported)
 	o.wantCause("west", []string{o.subject}, causes.NotExported)
 	o.wantUnhealthy()

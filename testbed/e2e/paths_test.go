@@ -266,7 +266,7 @@ func TestLostTransitLink(t *testing.T) {
 		})
 	}
 	promiseWithin(t, "failing over after a lost transit link", time.Since(began), 5*time.Second)
-	m.waitPrinted("east/node3", "the transit link to it is down", "status")
+	m.waitPrinted("east/node3", "the transit link to it is down", "status", "--verbose")
 	r, err := m.load(t.Context(), "east", 50, time.Second)
 	m.wantAll(r, err, "east")
 
@@ -282,7 +282,7 @@ func TestLostTransitLink(t *testing.T) {
 	began = time.Now()
 	relay := testbed.Victim{Kind: "node", Cluster: "east", Node: "node2"}
 	m.kill(relay)
-	m.waitPrinted("west/node3", "node east/node2 is ", "status")
+	m.waitPrinted("west/node3", "node east/node2 is ", "status", "--verbose")
 	promiseWithin(t, "noticing a dead transit node", time.Since(began), 2*time.Second)
 	r, err = m.load(t.Context(), "west", 20, 5*time.Second) // longer than any verdict takes
 	m.wantAll(r, err, "east", "west")

@@ -61,7 +61,7 @@ func TestPolicyModes(t *testing.T) {
 	says("isolated by PolicyMode always", "policy", "explain", remote.name, "shop:7001")
 	b.want(attempt{remote, shop, "7001", false}, attempt{shop, remote, "7001/udp6", false},
 		attempt{client, shop, "7001", false}, attempt{node, shop, "7001", true})
-	says("mode always: pod traffic is denied", "status")
+	says("mode always: pod traffic is denied", "status", "--verbose")
 	says("always", "observe", "--verdict", "dropped")
 	b.apply("east", ciliumAbout("shop", "ingress: "+fromWestAPI))
 	b.want(attempt{remote, shop, "7001", true})

@@ -210,7 +210,7 @@ func TestPolicies(t *testing.T) {
 		}
 		b.apply("east", ciliumAbout("bank", fmt.Sprintf("ingress: [{fromEntities: [all]}], ingressDeny: [{fromCIDR: [%s], toPorts: [{ports: [%s]}]}]", strings.Join(peers, ","), strings.Join(ports, ","))))
 		b.happen(attempt{teller, bank, "7001", false}, attempt{node1, bank, "7001", true}, attempt{teller, visitor, "7001", true})
-		b.waitPrinted("east/node1", "pod default/bank is cut off", "status")
+		b.waitPrinted("east/node1", "pod default/bank is cut off", "status", "--verbose")
 	})
 	b.part("10,000 rules", func(b policyBed) {
 		rules := []string{"{from: [{podSelector: {matchLabels: {app: teller}}}]}"}

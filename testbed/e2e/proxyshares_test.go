@@ -27,7 +27,7 @@ func TestOnePodCannotUseUpTheProxy(t *testing.T) {
 	b.listen(dead, 53)
 	// That allows about 6,500 sockets and 2,400 queries.
 	b.configureUnhealthy("east", func(c *agent.Config) { c.Companions.Memory = 256 })
-	b.waitPrinted(node, "does not enforce companions.memory", "status")
+	b.waitPrinted(node, "does not enforce companions.memory", "status", "--verbose")
 	b.apply("east", withDNS(`{matchPattern: "*"}`, `toEndpoints: [{}], toPorts: [{ports: [{port: "8080"}]}]`))
 	b.apply("east", ciliumAbout("shop", `ingress: [{toPorts: [{ports: [{port: "53"}]}]},
 		{toPorts: [{ports: [{port: "8080"}], rules: {http: [{method: GET}]}}]}]`))

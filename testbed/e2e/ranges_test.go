@@ -174,7 +174,7 @@ func TestSameRanges(t *testing.T) {
 	}
 	m.waitPrinted("east/node1", "west: 10.1.0.0/16 is 244.0.0.0/16 (alias)", "peers")
 	m.waitPrinted("east/node1", "244.0.1.4/32 (real: 10.1.1.4)", "address", "list", "10.1.1.4")
-	m.waitPrinted("east/node1", "(real: "+service.String()+")", "service", "list")
+	m.waitPrinted("east/node1", "(real: "+service.String()+")", "service", "list", "-o", "wide")
 	m.waitPrinted("east/node1", "in east, west's 10.1.0.0/16 is 244.0.0.0/16", "top")
 
 	// Without etcd, a cluster announces a new pod by gossip.
@@ -288,7 +288,7 @@ func TestLocalNamesAreGuarded(t *testing.T) {
 	if _, err := m.bed.Internals().LaunchAgent(t.Context(), mustState(t, m.bed), node.Cluster, node.Node); err != nil {
 		t.Fatal(err)
 	}
-	m.waitPrinted("east/node1", "the aliases of cluster west were edited manually", "status")
-	m.waitPrinted("east/node1", "10.200.0.0/16, the alias of west's 10.1.0.0/16, hides addresses in 10.200.9.0/24", "status")
+	m.waitPrinted("east/node1", "the aliases of cluster west were edited manually", "status", "--verbose")
+	m.waitPrinted("east/node1", "10.200.0.0/16, the alias of west's 10.1.0.0/16, hides addresses in 10.200.9.0/24", "status", "--verbose")
 	m.allTalk(east, west)
 }

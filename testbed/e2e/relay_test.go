@@ -219,7 +219,7 @@ func TestTransitNodeKill(t *testing.T) {
 					what := fmt.Sprintf("killing the transit node %s/%s over %s", cluster, node, transport)
 					promiseWithin(t, "the stall from "+what, load.across(what, func() { r.kill(victim) }), time.Second)
 					for _, on := range []string{"east/node3", "west/node3"} {
-						r.waitPrinted(on, fmt.Sprintf("node %s/%s is ", cluster, node), "status")
+						r.waitPrinted(on, fmt.Sprintf("node %s/%s is ", cluster, node), "status", "--verbose")
 					}
 					promiseWithin(t, "the stall from its return", load.across("its return", func() {
 						r.start(victim)

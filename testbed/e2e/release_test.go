@@ -282,7 +282,7 @@ func TestUpgradeAndRollbackUnderLoad(t *testing.T) {
 	// The tests build the release without the release flags.
 	behind := fmt.Sprintf("behind %s: 2 nodes of west on %s-dev (node1, node2)", version.Development, version.Previous)
 	testenv.Eventually(t, "status says "+behind, func() bool {
-		out, _ := now.try("status", "--node", "east/node1", "--dir", now.dir)
+		out, _ := now.try("status", "--verbose", "--node", "east/node1", "--dir", now.dir)
 		return strings.Contains(out, behind) && !strings.Contains(out, "of east on")
 	})
 	testenv.Eventually(t, "both released nodes have proven their IPs", func() bool {

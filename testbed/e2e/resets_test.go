@@ -37,7 +37,7 @@ func TestOpenConnectionsAreReset(t *testing.T) {
 
 	m.command("west/node2", "clustermesh", "drain")
 	m.kill(testbed.Victim{Kind: "agent", Cluster: "west", Node: "node2"})
-	m.waitPrinted("east/node1", "agent-down", "status")
+	m.waitPrinted("east/node1", "agent-down", "status", "--verbose")
 	m.wantOpen("after a drain and the agent's death", timeout+time.Second, append(reset, kept...)...)
 
 	fault := time.Now()
@@ -105,7 +105,7 @@ func TestResetsSurviveFaults(t *testing.T) {
 		all := open(m)
 		fault := time.Now()
 		m.kill(testbed.Victim{Kind: "cluster", Cluster: "west"})
-		m.waitPrinted("east/node1", "west is unreachable", "status")
+		m.waitPrinted("east/node1", "west is unreachable", "status", "--verbose")
 		agent := testbed.Victim{Kind: "agent", Cluster: "east", Node: "node1"}
 		m.kill(agent)
 		m.start(agent)

@@ -67,7 +67,7 @@ func TestPeersWeakerSettingsAreRejected(t *testing.T) {
 
 	s.limit("west", 1000)
 	s.awaitWest("with a higher limit", "secret", "503")
-	s.waitPrinted("west/node1", "the settings of rateLimits in west admit requests that east may reject", "status")
+	s.waitPrinted("west/node1", "the settings of rateLimits in west admit requests that east may reject", "status", "--verbose")
 
 	s.limit("west", 50)
 	s.awaitWest("with a lower limit", "secret", "200")
@@ -75,7 +75,7 @@ func TestPeersWeakerSettingsAreRejected(t *testing.T) {
 	s.limit("east", 20)
 	s.awaitWest("after east has lowered its own", "secret", "503")
 	s.declare(shop, "east")
-	s.waitPrinted("west/node1", "the settings of rateLimits in west", "status")
+	s.waitPrinted("west/node1", "the settings of rateLimits in west", "status", "--verbose")
 }
 
 // Each release must read the settings that the other one publishes.

@@ -270,7 +270,7 @@ func (g *guardedShop) checkProxyThatCannotStart() {
 	g.kill(shopProxy)
 	g.start(shopAgent)
 	g.wantClosed("while the agent starts")
-	g.waitPrinted("east/node1", "service default/shop port http is closed, because the L7 proxy", "status")
+	g.waitPrinted("east/node1", "service default/shop port http is closed, because the L7 proxy", "status", "--verbose")
 	g.wantClosed("with a proxy that cannot start")
 	g.ask(func(c *api.Client) error {
 		l7, err := c.L7(g.Context())
@@ -330,7 +330,7 @@ func TestAccessControlRejectsPeers(t *testing.T) {
 	expect("without a policy", "200")
 	e.applyObjects(joinManifests(passwordFor("shop")))
 	e.mesh.declare(shop, "east") // It must keep the control.
-	e.waitPrinted("west/node1", "east requires basicAuth", "status")
+	e.waitPrinted("west/node1", "east requires basicAuth", "status", "--verbose")
 	expect("with a policy in east only", "000")
 
 	e.command("east/node1", "clustermesh", "gateway", "delete", "routepolicy/default/shop")

@@ -96,7 +96,7 @@ func TestNodesShareWatchesOnPeers(t *testing.T) {
 	m.awaitProxies("west", "east", m.nodesOf("west"))
 	proxies := m.awaitProxies("east", "west", nodes)
 	follower := without(nodes, proxies...)[0]
-	m.waitPrinted("east/"+follower, "synced via ", "status")
+	m.waitPrinted("east/"+follower, "synced via ", "status", "--verbose")
 	m.waitPrinted("east/"+follower, "watched through ", "troubleshoot", "west")
 	wantService("at-first", nodes)
 

@@ -155,7 +155,7 @@ func TestClusterSelectionAtL4(t *testing.T) {
 		m.waitListed("east 0 of 2 (drained), west 3")
 		m.waitListed("east 2 (drained) ") // solo
 		m.wantServedBy("west")
-		m.waitPrinted("east/node1", "[cluster-drained]", "status")
+		m.waitPrinted("east/node1", "[cluster-drained]", "status", "--verbose")
 		m.waitPrinted("west/node2", "east: drained", "peers")
 
 		agent := testbed.Victim{Kind: "agent", Cluster: "east", Node: "node1"}

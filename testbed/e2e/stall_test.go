@@ -38,7 +38,7 @@ func TestStalledWireGuard(t *testing.T) {
 
 			m.command("east/node1", "nft", stallRules)
 			if !automatic {
-				m.waitPrinted("east/node1", "none of its packets are decrypted", "status")
+				m.waitPrinted("east/node1", "none of its packets are decrypted", "status", "--verbose")
 				status := askAgent(m, "east/node1", func(c *api.Client) (*api.Status, error) { return c.Status(m.Context()) })
 				if problems := strings.Join(status.Problems, "\n"); strings.Contains(problems, "VXLAN") {
 					t.Errorf("status also blames the VXLAN port:\n%s", problems)

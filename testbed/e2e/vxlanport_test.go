@@ -24,7 +24,7 @@ func (m *mesh) configureUnhealthy(cluster string, change func(*agent.Config)) {
 	ctx, cancel := context.WithCancel(m.Context())
 	defer cancel()
 	starting.Go(func() { _ = m.bed.Start(ctx, victim) }) // waits for health until canceled
-	m.waitPrinted(cluster+"/node1", "causeway0", "status")
+	m.waitPrinted(cluster+"/node1", "causeway0", "status", "--verbose")
 }
 
 // Clusters connect with different VXLAN ports, and a node's port can change. IPv6

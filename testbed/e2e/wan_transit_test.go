@@ -113,7 +113,7 @@ func TestTransitAvoidsLossyUDP(t *testing.T) {
 
 	r.setDistance(testbed.Distance{Loss: 20, Protocol: l4.UDP})
 	promiseWithin(t, "the move to TCP", r.waitTransport(transit.TCP, transit.ReasonUDPLoss), 10*time.Second)
-	r.waitPrinted("east/node3", "at a rate that TCP carried", "status")
+	r.waitPrinted("east/node3", "at a rate that TCP carried", "status", "--verbose")
 
 	r.setDistance(testbed.Distance{})
 	t.Logf("UDP returned after %s", r.waitTransport(transit.UDP, transit.ReasonPreferred))

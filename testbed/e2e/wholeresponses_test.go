@@ -100,7 +100,7 @@ func TestFailoverByWholeResponses(t *testing.T) {
 	}
 	running.Wait()
 
-	status, _ := run(t, b.bed, "east/node1", "clustermesh", "status")
+	status, _ := run(t, b.bed, "east/node1", "clustermesh", "status", "--verbose")
 	for _, r := range runs {
 		switch {
 		case r.fault == isQuiet:

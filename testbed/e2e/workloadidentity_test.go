@@ -245,7 +245,7 @@ func TestKubernetesWorkloadIdentity(t *testing.T) {
 		t.Fatal(err)
 	}
 	k.eventually("status names the missing Secret", func() string {
-		if out, _ := k.clustermesh("status", "--context", "west"); !strings.Contains(out, "Secret causeway-system/corporate") || !strings.Contains(out, "workload-identity") {
+		if out, _ := k.clustermesh("status", "--verbose", "--context", "west"); !strings.Contains(out, "Secret causeway-system/corporate") || !strings.Contains(out, "workload-identity") {
 			return "status: " + out
 		}
 		return ""

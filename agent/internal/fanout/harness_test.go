@@ -30,7 +30,7 @@ func must(t testing.TB, err error) {
 
 // cluster runs real peering servers on loopback, with mTLS from its own CA.
 type cluster struct {
-	t         *testing.T
+	t         testing.TB
 	info      identity.ClusterInfo
 	authority *pki.Authority
 	etcd      kvstore.Store
@@ -50,7 +50,7 @@ type node struct {
 	stop     func()
 }
 
-func newCluster(t *testing.T, name string, id identity.ClusterID, pods string) *cluster {
+func newCluster(t testing.TB, name string, id identity.ClusterID, pods string) *cluster {
 	authority, err := pki.NewAuthority(name, time.Now())
 	must(t, err)
 	c := &cluster{
@@ -232,7 +232,7 @@ const waitTimeout = 30 * time.Second
 // following is a followed query that advances only while the test waits.
 type following struct {
 	response
-	t     *testing.T
+	t     testing.TB
 	items chan flow.Item
 }
 

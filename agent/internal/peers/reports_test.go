@@ -2,8 +2,10 @@ package peers
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -12,6 +14,7 @@ import (
 	"causeway/identity"
 	"causeway/internal/dev/testenv/bubble"
 	"causeway/kvstore/fake"
+	"causeway/observe/api"
 )
 
 // delayedPeers respond after a latency that depends on the cluster.
@@ -37,12 +40,16 @@ type noNodes struct{ Links }
 
 func (noNodes) NodesToAsk(string) []identity.Node { return nil }
 
+func (noNodes) Path(string, bool) api.Path { return api.Path{OK: true, Known: true} }
+
 // meshWithADeadPeer has the peers "dead", "far" and "near".
 func meshWithADeadPeer() Config {
 	latency := map[string]time.Duration{"dead": time.Hour, "far": 2 * reportWait, "near": time.Millisecond}
 	channels := NewChannels(&Channel{Cluster: "east", Local: true, Store: fake.NewMemory()})
 	for name := range latency {
-		channels.peers[name] = &Channel{Cluster: name, record: records.Peer{Cluster: identity.ClusterInfo{Name: name}}}
+		channels.peers[name] = &Channel{
+			Cluster: name, Store: fake.NewMemory(), record: records.Peer{Cluster: identity.ClusterInfo{Name: name}},
+		}
 	}
 	return Config{
 		Channels: channels, Peering: delayedPeers{latency: latency}, Links: noNodes{}, Gossip: &fakeAgent{},
@@ -50,10 +57,58 @@ func meshWithADeadPeer() Config {
 	}
 }
 
+// watchFailures runs that task until stop is called.
+func watchFailures(t *testing.T, p *Peers) (stop func()) {
+	ctx, cancel := context.WithCancel(t.Context())
+	var running sync.WaitGroup
+	running.Go(func() { p.watchFailures(ctx) })
+	return func() {
+		cancel()
+		running.Wait()
+	}
+}
+
+// The peer is too slow for the wait, so the status has only what earlier queries have left.
+func TestTheFirstStatusAfterAnOutageDoesNotReplayIt(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		p := New(t.Context(), meshWithADeadPeer())
+		defer p.waitForQueries()
+		far := p.cfg.Channels.Get("far")
+		p.reports["far"] = &report{
+			err: errors.New("connection refused"), errAt: time.Now(), queryEnd: time.Now(),
+			portFailures: map[string]int{"TCP port 7957": portFailureThreshold},
+		}
+
+		time.Sleep(4 * time.Minute)
+		p.Refresh()
+		if path := p.inboundPath(far, p.lastReport(far.Peer())); path.Problem != "" || path.Known {
+			t.Errorf("got %+v, want an unknown path", path)
+		}
+	})
+}
+
+func TestARepairIsNoticedUnasked(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		p := New(t.Context(), meshWithADeadPeer())
+		defer p.waitForQueries()
+		p.reports["far"] = &report{err: errors.New("connection refused"), errAt: time.Now(), queryEnd: time.Now()}
+		defer watchFailures(t, p)()
+
+		time.Sleep(reportMaxAge)
+		if last := p.lastReport(p.cfg.Channels.Get("far").Peer()); last.err != nil || last.stale() {
+			t.Errorf("got %+v, want a new report", last)
+		}
+		if near := p.lastReport(p.cfg.Channels.Get("near").Peer()); !near.queryStart.IsZero() {
+			t.Error("a healthy peer was queried unasked")
+		}
+	})
+}
+
 func TestDeadPeerDoesNotAffectOtherReports(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		p := New(t.Context(), meshWithADeadPeer())
 		defer p.waitForQueries()
+		defer watchFailures(t, p)()
 		all := p.cfg.Channels.OfPeers()
 		slices.SortFunc(all, func(a, b *Channel) int { return strings.Compare(a.Cluster, b.Cluster) })
 		p.refreshReports(all)

@@ -31,8 +31,10 @@ func TestInIsThePeersWord(t *testing.T) {
 		{"it has no echo yet", report{lastResponse: now, remote: peering.Report{Node: node, Last: -1, Loss: 100}}, false, ""},
 		{"well", report{lastResponse: now, remote: peering.Report{Node: node, RTT: time.Millisecond}}, true, ""},
 		{"it sees nothing", report{lastResponse: now, remote: peering.Report{Node: node, Last: -1, Problems: []string{"data path: no packet"}}}, false, "reported by west/node2: data path: no packet"},
-		{"silent", report{lastResponse: now.Add(-time.Minute), err: errors.New("no route")}, false, "the peering API of west failed (no route)"},
-		{"left", report{lastResponse: now.Add(-time.Minute), err: records.ErrLeft}, false, "peer left"},
+		{"silent", report{lastResponse: now.Add(-time.Minute), err: errors.New("no route"), errAt: now}, false, "the peering API of west failed (no route)"},
+		{"an old failure", report{err: errors.New("no route"), errAt: now.Add(-time.Minute)}, false, ""},
+		{"an old complaint", report{lastResponse: now.Add(-time.Minute), remote: peering.Report{Problems: []string{"down"}}}, false, ""},
+		{"left", report{lastResponse: now.Add(-time.Minute), err: records.ErrLeft, errAt: now}, false, "peer left"},
 	} {
 		path := p.inboundPath(c, test.last)
 		if path.OK != test.ok || !strings.Contains(path.Problem, test.want) || (test.want == "" && path.Problem != "") {

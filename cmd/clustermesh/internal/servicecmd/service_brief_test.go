@@ -32,14 +32,14 @@ func TestListOnATerminalIsBriefAndSaysWhatIsDown(t *testing.T) {
 		service("ledger", frontend("10.96.0.2", false, api.Serving{Clusters: []string{"west"}, Code: lb.CodeFailOpen})),
 		service("remote", frontend("100.105.0.3", true, served)),
 	}
-	listed := func(width int) string {
+	listed := func(width int, wide bool) string {
 		var out strings.Builder
-		printServices(&render.Printer{W: &out, Width: width}, services)
+		printServices(&render.Printer{W: &out, Width: width}, services, wide)
 		return out.String()
 	}
 
-	terminal := listed(80)
-	pipe := listed(0)
+	terminal := listed(80, false)
+	wide := listed(0, true)
 	for _, want := range []string{`cart .* done\n`, `ledger .* down\n`, `remote +100.105.0.3`, "wide adds the aliases"} {
 		if !regexp.MustCompile(want).MatchString(terminal) {
 			t.Errorf("a terminal lacks %s:\n%s", want, terminal)
@@ -48,7 +48,10 @@ func TestListOnATerminalIsBriefAndSaysWhatIsDown(t *testing.T) {
 	if strings.Contains(terminal, "100.105.0.1") {
 		t.Errorf("a terminal repeats a Service for its alias:\n%s", terminal)
 	}
-	if !strings.Contains(pipe, "100.105.0.1") || strings.Contains(pipe, "down") {
+	if pipe := listed(0, false); strings.Contains(pipe, "100.105.0.1") || !strings.Contains(pipe, "down") {
 		t.Errorf("a pipe got:\n%s", pipe)
+	}
+	if !strings.Contains(wide, "100.105.0.1") || strings.Contains(wide, "down") {
+		t.Errorf("-o wide got:\n%s", wide)
 	}
 }

@@ -110,7 +110,7 @@ func describe(t testing.TB, name string) {
 			"kubectl get pods -A -o wide",
 			"kubectl get events -A --field-selector type=Warning",
 			"kubectl -n causeway-system logs daemonset/causeway-agent --tail 20",
-			"clustermesh status",
+			"clustermesh status --verbose",
 		} {
 			command += " --context " + c.Name
 			out, _ := b.Workstation(ctx, strings.Fields(command)...).CombinedOutput()
