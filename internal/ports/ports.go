@@ -72,7 +72,7 @@ var All = []Port{
 		Purpose: "Gossip between clusters, in which any node may take part"},
 	{Number: Peering, Protocols: tcp, Flag: "peering-port", From: mesh,
 		Purpose: "Peering API: connect, status queries and certificate renewal. " +
-			"Reading [flows](flows.md) needs the same port on every node. Within a cluster, it also " +
+			"Reading [flows](flows.md) and a cluster's status needs the same port on every node. Within a cluster, it also " +
 			"[forwards peers' etcds](operate.md#watches-on-peers), and the CA holder calls agents on it"},
 	{Number: EtcdClient, Protocols: tcp, Flag: "etcd-client-port", From: mesh,
 		Purpose: "etcd on Kubernetes and joined hosts; " +

@@ -46,6 +46,18 @@ type Findings struct {
 	Peers []PeerFinding `json:"peers,omitempty"`
 }
 
+// namedSilent limits the nodes that a message names as missing. The JSON has all.
+const namedSilent = 10
+
+// SilentNames names the first of the nodes that did not answer, and counts the rest.
+func (f *Findings) SilentNames() string {
+	var names []string
+	for _, n := range f.Silent {
+		names = append(names, n.Node)
+	}
+	return phrase.Some(names, namedSilent)
+}
+
 // SilentNode is a node whose state is unknown.
 type SilentNode struct {
 	// Node is CLUSTER/NODE.
@@ -92,6 +104,14 @@ type Cause struct {
 
 // Titled reports whether Title is a summary, and not the whole message of a single problem.
 func (c Cause) Titled() bool { return len(c.Consequences) > 0 }
+
+// Problems returns those that the cause stands for.
+func (c Cause) Problems() []Problem {
+	if c.Titled() {
+		return c.Consequences
+	}
+	return []Problem{c.Problem}
+}
 
 // ServiceView is how some nodes of a cluster serve a port of a Service.
 type ServiceView struct {

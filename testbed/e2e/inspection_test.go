@@ -203,7 +203,7 @@ func (b flowBed) survivesRestarts(c httpsClient) {
 func (b flowBed) wantKeyProblem(c httpsClient, problem string) {
 	b.Helper()
 	b.eventually(problem, func() string {
-		if said, code := b.typed("", "status", "--verbose"); code != 1 || !strings.Contains(said, problem) {
+		if said, code := b.typed("", "status"); code != 1 || !strings.Contains(said, problem) {
 			return said
 		}
 		if got := c.run("curl", "GET", "/open"); !strings.Contains(got, "internal error") {

@@ -84,7 +84,7 @@ func TestKubernetesChainedPolicies(t *testing.T) {
 	m.gets("east", world, "200")
 
 	m.enforce("east", about("shop", closedBothWays))
-	if said, _ := b.typed("", "status", "--verbose"); strings.Count(said, "enforced between clusters") != 1 {
+	if said, _ := b.typed("", "status"); strings.Count(said, "enforced between clusters") != 1 {
 		t.Errorf("status must qualify the NetworkPolicy, and only that:\n%s", said)
 	}
 }

@@ -46,7 +46,7 @@ func testInstalledFlowExport(t *testing.T, k *kube) {
 			return "no record is exported"
 		}
 		// The headers are read first.
-		if status := agent("status", "--verbose"); !strings.Contains(status, "reading the CA") {
+		if status := agent("status"); !strings.Contains(status, "reading the CA") {
 			return status
 		}
 		return ""

@@ -25,7 +25,7 @@ const (
 	// cluster's status waits for a node.
 	maxReportWait = 2 * time.Second
 	// failureRecheck is the pause after which a failed query is repeated unasked, so that
-	// a lasting failure never reaches reportMaxAge, and a repair is soon known.
+	// a lasting failure stays current, and a repair is soon known.
 	failureRecheck = 3 * time.Second
 )
 
@@ -46,10 +46,16 @@ type report struct {
 }
 
 // stale reports whether the last response is too old to use.
-func (r *report) stale() bool { return !isRecent(r.lastResponse) }
+func (r *report) stale() bool { return time.Since(r.lastResponse) > reportMaxAge }
 
-// isRecent reports whether a response or a failure still says something about the present.
-func isRecent(at time.Time) bool { return time.Since(at) <= reportMaxAge }
+// stillFails reports whether a failure says something about the present: it is recent, or the
+// query that has followed it closely has had no response either so far.
+func (r *report) stillFails(since time.Time) bool {
+	if r.running != nil {
+		return r.queryStart.Sub(since) <= reportMaxAge
+	}
+	return time.Since(since) <= reportMaxAge
+}
 
 // refreshReports queries the peers whose last report is old, and waits briefly for the
 // responses. The wait counts from a query's start, so that a dead peer does not delay
@@ -128,7 +134,7 @@ func (p *Peers) fetchReport(peer records.Peer, r *report) {
 	failures := map[string]int{}
 	for _, port := range <-blocked {
 		failures[port] = 1
-		if r.queryStart.Sub(r.queryEnd) <= reportMaxAge {
+		if r.stillFails(r.queryEnd) {
 			failures[port] += r.portFailures[port]
 		}
 	}

@@ -131,7 +131,7 @@ func (p *Peers) describe(c *Channel, overview gossip.Overview, includeRemote boo
 		addReason(out.Gossip.Detail)
 	}
 	for _, port := range slices.Sorted(maps.Keys(last.portFailures)) {
-		if last.portFailures[port] >= portFailureThreshold && isRecent(last.queryEnd) {
+		if last.portFailures[port] >= portFailureThreshold && last.stillFails(last.queryEnd) {
 			addReason(port + " must be open between all nodes of both clusters, in both directions, " +
 				"but no node of " + c.Cluster + " responds on it")
 		}
@@ -290,7 +290,7 @@ func (p *Peers) inboundPath(c *Channel, last report) api.Path {
 	path := api.Path{Last: -1}
 	switch {
 	case !last.stale():
-	case last.err == nil || !isRecent(last.errAt):
+	case last.err == nil || !last.stillFails(last.errAt):
 		// Reports are fetched on demand, so an old one says nothing, whether it is
 		// good or bad: the response of a distant peer may still be on its way.
 		return path

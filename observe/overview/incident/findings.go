@@ -15,8 +15,8 @@ import (
 // This file converts between a status and [api.Findings]. Each node finds its own causes,
 // because that takes its view of all other nodes, which is too large to send.
 
-// namedSilent limits the nodes that a message names as missing. The JSON has all.
-const namedSilent = 10
+// namedOlder limits the nodes of the previous release that a message names.
+const namedOlder = 3
 
 // FindingsOf returns a node's part of its cluster's status.
 func FindingsOf(s *api.Status) api.Findings {
@@ -50,11 +50,7 @@ func ForCluster(node *api.Status, f api.Findings) *api.Status {
 	s.Degraded = nil
 	s.ProblemDetails = nil
 	for _, cause := range clusterCauses(&f) {
-		problems := cause.Consequences
-		if !cause.Titled() {
-			problems = []api.Problem{cause.Problem}
-		}
-		for _, p := range problems {
+		for _, p := range cause.Problems() {
 			p.Message += cause.ReportedBy.Suffix()
 			s.AddProblems(p)
 		}
@@ -88,15 +84,10 @@ func clusterCauses(f *api.Findings) []Cause {
 	causes := slices.Clone(f.Causes)
 
 	if len(f.Silent) > 0 {
-		var names []string
-		for _, n := range f.Silent {
-			names = append(names, n.Node)
-		}
-
 		first := f.Silent[0]
 		text := fmt.Sprintf("the state of %s is unknown: %s", first.Node, first.Error)
-		if len(names) > 1 {
-			text = fmt.Sprintf("the state of %s is unknown; %s: %s", phrase.Some(names, namedSilent), first.Node, first.Error)
+		if len(f.Silent) > 1 {
+			text = fmt.Sprintf("the state of %s is unknown; %s: %s", f.SilentNames(), first.Node, first.Error)
 		}
 		causes = append(causes, CauseOf(api.Problem{ID: problem.Unknown, Message: text}))
 	}
@@ -106,7 +97,7 @@ func clusterCauses(f *api.Findings) []Cause {
 		causes = append(causes, CauseOf(api.Problem{
 			ID: problem.Unknown, Degraded: true,
 			Message: fmt.Sprintf("this leaves out the nodes that run %s, which only clustermesh status asks: %s",
-				version.Previous, phrase.Some(f.Older, namedSilent)),
+				version.Previous, phrase.Some(f.Older, namedOlder)),
 		}))
 	}
 

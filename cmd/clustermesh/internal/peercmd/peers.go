@@ -29,6 +29,7 @@ States:
   connected      etcd is synced, gossip works, and recent probes passed in both directions
   not connected  one of those checks fails; the reason is shown below the table
   joining        the connection is being set up
+  unknown        the agent has just restarted, and has not heard from the peer yet
   left           the peer disconnected; remove it with "clustermesh disconnect NAME"
 
 Columns:

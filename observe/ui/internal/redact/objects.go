@@ -8,6 +8,7 @@ import (
 	"causeway/internal/problem"
 	"causeway/internal/validate"
 	"causeway/observe/api"
+	"causeway/observe/overview/incident"
 )
 
 // adminOnly replaces an agent's message, which may name any namespace.
@@ -22,13 +23,16 @@ func (v View) Status(from *api.Status) *api.Status {
 	}
 	s.Services = v.events(s.Services)
 
-	for _, p := range from.ProblemDetails {
+	for _, p := range plainProblems(from) {
 		if !problem.KindOf(p.ID).OfMesh && !v.isNamedIn(p.Message) {
 			continue
 		}
 
 		// Their number could count another namespace's objects, so only one of a kind stays.
 		shown := api.Problem{ID: p.ID, Message: adminOnly, Degraded: p.Degraded, Cluster: p.Cluster, Since: p.Since}
+		if f := from.Findings; f != nil && len(f.Silent) > 0 && p.ID == problem.Unknown && !p.Degraded {
+			shown.Message = "No answer from " + f.SilentNames() + "."
+		}
 		known := func(o api.Problem) bool { return o.ID == p.ID && o.Degraded == p.Degraded && o.Cluster == p.Cluster }
 		if !slices.ContainsFunc(s.ProblemDetails, known) {
 			s.AddProblems(shown)
@@ -36,6 +40,18 @@ func (v View) Status(from *api.Status) *api.Status {
 	}
 	s.OK = len(s.Problems) == 0
 	return s
+}
+
+// plainProblems leaves out the nodes that a cluster's messages end with. CLUSTER/NODE would pass
+// for an object in a namespace that is named like the cluster.
+func plainProblems(s *api.Status) (all []api.Problem) {
+	if s.Findings == nil {
+		return s.ProblemDetails
+	}
+	for _, cause := range incident.Of(s).Causes {
+		all = append(all, cause.Problems()...)
+	}
+	return all
 }
 
 func (v View) isNamedIn(message string) bool {
