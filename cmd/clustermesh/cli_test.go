@@ -51,7 +51,7 @@ const statusOK = `{"ok":true,"problems":[],"version":"v1","cluster":"east","clus
 
 func TestStatus(t *testing.T) {
 	a := clitest.NewFakeAgent(t, map[string]string{"GET /v1/status": statusOK})
-	got := runCLI(t, nil, "status", "--socket", a.Socket)
+	got := runCLI(t, nil, "status", "--verbose", "--socket", a.Socket)
 	want := `east/node1: ok
   cluster ID 1, address 172.29.1.11, pod CIDR 10.1.1.0/24
   datapath tcx on causeway0, pod MTU 1450, 3 packets dropped

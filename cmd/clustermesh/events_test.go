@@ -68,8 +68,8 @@ func TestStatusLeadsWithOneCause(t *testing.T) {
 		t.Errorf("on a terminal:\n%s", brief)
 	}
 
-	full := runCLI(t, nil, "status", "--socket", a.Socket).out
+	full := runCLI(t, nil, "status", "--verbose", "--socket", a.Socket).out
 	if !strings.HasPrefix(full, lead) || !strings.Contains(full, "\n    - dial tcp: i/o timeout [peer-disconnected]\n") {
-		t.Errorf("in a pipe:\n%s", full)
+		t.Errorf("with --verbose:\n%s", full)
 	}
 }

@@ -93,7 +93,7 @@ func TestL7TapAndUpgrade(t *testing.T) {
 
 func TestStatusShowsL7(t *testing.T) {
 	a := clitest.NewFakeAgent(t, map[string]string{"GET /v1/status": strings.Replace(statusOK, `"tables"`, `"l7":{"services":2,"pid":42,"draining":1,"fallbacks":3},"tables"`, 1)})
-	got := runCLI(t, nil, "status", "--socket", a.Socket)
+	got := runCLI(t, nil, "status", "--verbose", "--socket", a.Socket)
 	if want := "  L7: 2 services, proxy PID 42, 1 draining, 3 connections fell back to L4\n"; !strings.Contains(got.out, want) {
 		t.Errorf("got\n%s\nwant the line\n%s", got.out, want)
 	}

@@ -17,7 +17,7 @@ import (
 
 func TestStatusShowsPeers(t *testing.T) {
 	a := clitest.NewFakeAgent(t, map[string]string{"GET /v1/status": strings.TrimSuffix(statusOK, "}") + `,"peers":` + peersResponse + "}"})
-	got := runCLI(t, nil, "status", "--socket", a.Socket)
+	got := runCLI(t, nil, "status", "--verbose", "--socket", a.Socket)
 	want := `west          https://172.29.2.2:2379  0        1         2           none       unavailable: dial tcp: refused
 
 peer west (ID 2): connected, added 3m ago
@@ -127,7 +127,7 @@ func TestStatusListsAPeersProblemOnce(t *testing.T) {
 	const problem = `"peer far is not connected: nothing answers at UDP 4789 of far/node1"`
 	a := clitest.NewFakeAgent(t, map[string]string{"GET /v1/status": `{"problems":[` + problem + `],` +
 		`"problemDetails":[{"id":"peer-disconnected","cluster":"far","message":` + problem + `}],"peers":` + peersResponse + "}"})
-	got := runCLI(t, nil, "status", "--socket", a.Socket)
+	got := runCLI(t, nil, "status", "--verbose", "--socket", a.Socket)
 	verdict, details, _ := strings.Cut(got.out, "\nNext: ")
 	if !strings.Contains(verdict, "far/node1 [peer-disconnected]") || !strings.Contains(details, "peer far (ID 3)") ||
 		strings.Contains(details, "nothing answers") {

@@ -77,8 +77,12 @@ Add --verbose for details.
 	if got := onTerminal(t, "status", "--socket", a.Socket); got != (result{cli.ExitFailed, want, ""}) {
 		t.Errorf("got %+v, want\n%s", got, want)
 	}
-	piped := runCLI(t, nil, "status", "--socket", a.Socket)
-	if !strings.HasPrefix(piped.out, verdict) || !strings.Contains(piped.out, "PENDING") || onTerminal(t, "status", "--verbose", "--socket", a.Socket) != piped {
-		t.Errorf("a pipe and --verbose must both get the details:\n%s", piped.out)
+	if piped := runCLI(t, nil, "status", "--socket", a.Socket); piped.out != want {
+		t.Errorf("a pipe must get the same summary:\n%s", piped.out)
+	}
+
+	details := runCLI(t, nil, "status", "--verbose", "--socket", a.Socket)
+	if !strings.HasPrefix(details.out, verdict) || !strings.Contains(details.out, "PENDING") {
+		t.Errorf("--verbose must have the details:\n%s", details.out)
 	}
 }

@@ -44,7 +44,7 @@ func TestUsageErrorsShowTheLikelyCommand(t *testing.T) {
 		"observe --verdcit dropped":         "observe --verdict dropped",
 		"disconnect":                        "disconnect west",
 		"service delete":                    "service delete default/shop --node east/node1",
-		"status --no-such-flag-at-all east": "status",
+		"status --no-such-flag-at-all east": "status --context east",
 	} {
 		got := runCLI(t, nil, strings.Fields(line)...)
 		if got.code != cli.ExitUsage || !strings.Contains(got.err, "\n  clustermesh "+want+"\n") {
