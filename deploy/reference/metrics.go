@@ -18,8 +18,8 @@ type metric struct {
 	labels     []string
 }
 
-// metrics returns a table of the metrics of the agent and its L7 proxy.
-func metrics(root string) (string, error) {
+// allMetrics returns the metrics of the agent and its proxies, sorted by name.
+func allMetrics(root string) ([]metric, error) {
 	var all []metric
 	for _, dir := range []string{"agent", "lb"} {
 		err := filepath.WalkDir(filepath.Join(root, dir), func(path string, e fs.DirEntry, err error) error {
@@ -31,10 +31,19 @@ func metrics(root string) (string, error) {
 			return err
 		})
 		if err != nil {
-			return "", err
+			return nil, err
 		}
 	}
 	slices.SortFunc(all, func(a, b metric) int { return strings.Compare(a.name, b.name) })
+	return all, nil
+}
+
+// metrics returns a table of all metrics.
+func metrics(root string) (string, error) {
+	all, err := allMetrics(root)
+	if err != nil {
+		return "", err
+	}
 
 	var table strings.Builder
 	table.WriteString("| Metric | Labels | Description |\n|---|---|---|\n")

@@ -41,3 +41,20 @@ func TestFieldWithoutComment(t *testing.T) {
 		t.Errorf("got %v", err)
 	}
 }
+
+// Thanos overwrites a series' own label with the external label of that name, and
+// merges the series that become equal.
+func TestNoMetricHasAnExternalLabel(t *testing.T) {
+	all, err := allMetrics("../..")
+	if err != nil || len(all) == 0 {
+		t.Fatalf("found %d metrics: %v", len(all), err)
+	}
+
+	for _, m := range all {
+		for _, external := range []string{"cluster", "prometheus", "prometheus_replica", "replica", "job", "instance"} {
+			if slices.Contains(m.labels, external) {
+				t.Errorf("%s has the label %s, which monitoring systems set: name it after its meaning, as in peer_cluster", m.name, external)
+			}
+		}
+	}
+}

@@ -293,7 +293,7 @@ func TestGatewayReportsByRoute(t *testing.T) {
 		// On one connection, a request is recorded before the next is read.
 		send(t, c, "GET http://a.test/other")
 	}
-	served := `causeway_gateway_requests_total{cluster="west",code="200",gateway="Gateway/infra/edge",route="HTTPRoute/shop/web",rule="/a"} 2`
+	served := `causeway_gateway_requests_total{backend_cluster="west",code="200",gateway="Gateway/infra/edge",route="HTTPRoute/shop/web",rule="/a"} 2`
 	for _, line := range []string{served, `code="404",gateway="Gateway/infra/edge",route="",rule=""}`} {
 		if metrics := e.metricsText(); !strings.Contains(metrics, line) {
 			t.Errorf("no %s in:\n%s", line, metrics)

@@ -2,7 +2,8 @@
 // JSON, for the Helm chart and for "clustermesh dashboards".
 //
 // The queries need no labels besides those of a plain scrape. They find a
-// series' cluster and node by joining it with causeway_info.
+// series' cluster and node by joining it with causeway_info. The label "cluster"
+// belongs to the user's monitoring, and may be absent or have other names.
 package dashboards
 
 import (
@@ -56,8 +57,8 @@ type variable struct {
 }
 
 var (
-	clusterVariable = variable{name: "cluster", label: "Cluster", query: "label_values(causeway_info, cluster)"}
-	inClusters      = `cluster=~"$cluster"`
+	clusterVariable = variable{name: "cluster", label: "Cluster", query: "label_values(causeway_info, local_cluster)"}
+	inClusters      = `local_cluster=~"$cluster"`
 	datasource      = object{"type": "prometheus", "uid": "${datasource}"}
 )
 
@@ -67,17 +68,17 @@ func (d dashboard) uid() string { return "causeway-" + strings.ToLower(d.name) }
 //
 //	[]         the range of a rate
 //	HERE       keeps the series of the selected agents
-//	WITH_FROM  also adds the agent's cluster as the label "from"
-//	WITH_NODE  also adds the agent's cluster and node
+//	WITH_FROM  also adds the agent's local_cluster
+//	WITH_NODE  also adds the agent's local_cluster and node
 //	INFO       causeway_info of the selected agents
 func (d dashboard) expand(query string) string {
-	const target = "job, instance, pod" // Node IPs may repeat between clusters.
+	const target = "cluster, job, instance, pod" // Node IPs may repeat between clusters.
 	info := "causeway_info{" + d.agents + "}"
 	return strings.NewReplacer(
 		"[]", "[$__rate_interval]",
 		"HERE", "and on ("+target+") "+info,
-		"WITH_FROM", "* on ("+target+") group_left (from) max by ("+target+`, from) (label_replace(`+info+`, "from", "$1", "cluster", "(.*)"))`,
-		"WITH_NODE", "* on ("+target+") group_left (cluster, node) max by ("+target+", cluster, node) ("+info+")",
+		"WITH_FROM", "* on ("+target+") group_left (local_cluster) max by ("+target+", local_cluster) ("+info+")",
+		"WITH_NODE", "* on ("+target+") group_left (local_cluster, node) max by ("+target+", local_cluster, node) ("+info+")",
 		"INFO", info,
 	).Replace(query)
 }

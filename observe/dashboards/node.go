@@ -3,10 +3,10 @@ package dashboards
 func node() dashboard {
 	return dashboard{
 		name: "Node", description: "One node's agent, datapath, tunnels and flow records.",
-		agents: `cluster="$cluster", node="$node"`,
+		agents: `local_cluster="$cluster", node="$node"`,
 		variables: []variable{
 			{name: "cluster", label: "Cluster", query: clusterVariable.query, single: true},
-			{name: "node", label: "Node", query: `label_values(causeway_info{cluster="$cluster"}, node)`, single: true},
+			{name: "node", label: "Node", query: `label_values(causeway_info{local_cluster="$cluster"}, node)`, single: true},
 		},
 		rows: []row{
 			section("",
@@ -33,10 +33,10 @@ func node() dashboard {
 			),
 			section("WireGuard",
 				graph("Throughput", bytesRate, "The busiest tunnels.",
-					query{top(5, rate("cluster, node", "causeway_wireguard_transmitted_bytes_total")), "to {{cluster}}/{{node}}"},
-					query{top(5, rate("cluster, node", "causeway_wireguard_received_bytes_total")), "from {{cluster}}/{{node}}"}).wide(8),
+					query{top(5, rate("node_cluster, node", "causeway_wireguard_transmitted_bytes_total")), "to {{node_cluster}}/{{node}}"},
+					query{top(5, rate("node_cluster, node", "causeway_wireguard_received_bytes_total")), "from {{node_cluster}}/{{node}}"}).wide(8),
 				graph("Handshake age", seconds, "The oldest sessions. A tunnel with traffic has a handshake every two minutes.",
-					query{top(5, "max by (cluster, node) (causeway_wireguard_handshake_age_seconds HERE)"), "{{cluster}}/{{node}}"}).wide(8),
+					query{top(5, "max by (node_cluster, node) (causeway_wireguard_handshake_age_seconds HERE)"), "{{node_cluster}}/{{node}}"}).wide(8),
 				graph("Device drops", packets, "Packets that the WireGuard devices dropped.", query{rate("direction", "causeway_wireguard_device_dropped_packets_total"), "{{direction}}"}).wide(8),
 			),
 			section("Flow records",

@@ -13,7 +13,7 @@ func services() dashboard {
 		opened   = "causeway_service_connections_total{" + selected + "}"
 		failures = "causeway_service_connection_failures_total{" + selected + "}"
 		byKind   = "causeway_service_results_total{" + selected + `, result!="ok"}`
-		backends = "max by (service, cluster) (causeway_service_backends{" + selected + "} HERE)"
+		backends = "max by (service, backend_cluster) (causeway_service_backends{" + selected + "} HERE)"
 		callers  = `{destination_namespace=~"$namespace", reporter="client"}`
 	)
 	return dashboard{
@@ -40,9 +40,9 @@ func services() dashboard {
 					query{top(10, share(rate("service", byKind), rate("service", "causeway_service_results_total{"+selected+"}"))), "{{service}}"}),
 			),
 			section("Serving clusters",
-				graph("Active backends", count, "Backends of global Services that get new connections.", query{top(20, backends), "{{service}} in {{cluster}}"}).wide(8),
+				graph("Active backends", count, "Backends of global Services that get new connections.", query{top(20, backends), "{{service}} in {{backend_cluster}}"}).wide(8),
 				graph("Requests by serving cluster", requests, "A shift between clusters is a failover or a change of weights.",
-					query{"sum by (from, cluster) (rate(causeway_l7_requests_total{" + selected + `, cluster!=""}[]) WITH_FROM)`, "{{from}} → {{cluster}}"}).stack().wide(8),
+					query{"sum by (local_cluster, backend_cluster) (rate(causeway_l7_requests_total{" + selected + `, backend_cluster!=""}[]) WITH_FROM)`, "{{local_cluster}} → {{backend_cluster}}"}).stack().wide(8),
 				graph("Connections by serving cluster", perSecond, "A shift between clusters is a failover or a change of affinity.",
 					query{rate("source_cluster, destination_cluster", opened), "{{source_cluster}} → {{destination_cluster}}"}).stack().wide(8),
 			),
@@ -51,8 +51,8 @@ func services() dashboard {
 				graph("Error rate by Service", ratio, failedRequests, query{top(10, share(rate("service", errors), rate("service", all))), "{{service}}"}),
 				latency("Latency", "Includes retries.", buckets),
 				graph("Retries and ejections", perSecond, "Requests that the proxy repeated, and backends that it ejected as outliers.",
-					query{rate("cluster", "causeway_l7_retries_total{"+selected+`, cluster!=""}`), "retries in {{cluster}}"},
-					query{rate("cluster", "causeway_l7_ejections_total{"+selected+"}"), "ejections in {{cluster}}"}),
+					query{rate("backend_cluster", "causeway_l7_retries_total{"+selected+`, backend_cluster!=""}`), "retries in {{backend_cluster}}"},
+					query{rate("backend_cluster", "causeway_l7_ejections_total{"+selected+"}"), "ejections in {{backend_cluster}}"}),
 			),
 			section("Connections (L4)",
 				graph("Throughput by Service", bytesRate, "IP bytes between clients and backends.",

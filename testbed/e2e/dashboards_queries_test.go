@@ -25,8 +25,9 @@ import (
 )
 
 // scrapedBy starts a Prometheus with features, which gives targets the labels of
-// the chart's PodMonitor. Both clusters have the same node IPs there.
-func (b flowBed) scrapedBy(features string) *prometheus {
+// the chart's PodMonitor. Both clusters have the same node IPs there. With external,
+// they also get the label cluster, with other names than Causeway's, as from Thanos.
+func (b flowBed) scrapedBy(features string, external bool) *prometheus {
 	config := "global: {scrape_interval: 1s}\nscrape_configs:\n- job_name: causeway-system/causeway-agent\n  static_configs:\n"
 	for i, node := range []string{"east/node1", "east/node2", "west/node1", "west/node2"} {
 		cfg, _ := b.agentConfig(node)
@@ -40,8 +41,13 @@ func (b flowBed) scrapedBy(features string) *prometheus {
 			}},
 		})
 		b.Cleanup(target.Close)
-		config += fmt.Sprintf("  - {targets: [%q], labels: {instance: '192.0.2.%d:7964', pod: causeway-agent-%d, namespace: causeway-system, container: agent, endpoint: metrics}}\n",
-			target.Listener.Addr(), i%2, i)
+
+		cluster := ""
+		if external {
+			cluster = "prod-" + cfg.Cluster.Name
+		}
+		config += fmt.Sprintf("  - {targets: [%q], labels: {cluster: %q, instance: '192.0.2.%d:7964', pod: causeway-agent-%d, namespace: causeway-system, container: agent, endpoint: metrics}}\n",
+			target.Listener.Addr(), cluster, i%2, i)
 	}
 	return b.startPrometheus(map[string]string{"prometheus.yaml": config}, "--enable-feature="+features)
 }

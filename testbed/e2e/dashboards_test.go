@@ -69,8 +69,9 @@ func TestDashboards(t *testing.T) {
 	testenv.Tools(t, "prometheus")
 	t.Parallel()
 	b := newMonitoredBed(t)
-	text := b.scrapedBy("exemplar-storage")
-	protobuf := b.scrapedBy("exemplar-storage,native-histograms")
+	text := b.scrapedBy("exemplar-storage", false)
+	protobuf := b.scrapedBy("exemplar-storage,native-histograms", false)
+	external := b.scrapedBy("exemplar-storage", true)
 	b.countsBytesOnce(text)
 	defer b.keepBusy()()
 
@@ -81,6 +82,7 @@ func TestDashboards(t *testing.T) {
 	for _, d := range readDashboards(t, "../../deploy/helm/causeway/dashboards/*.json", 6) {
 		for _, selection := range []map[string]string{nil, chosen} {
 			b.eventually(d.Title, func() string { return text.emptyQueries(d, selection) })
+			b.eventually(d.Title+", with an external label", func() string { return external.emptyQueries(d, selection) })
 		}
 	}
 	for _, p := range []*prometheus{text, protobuf} {

@@ -26,7 +26,7 @@ func TestDeadClusterLeavesOtherPeersConnected(t *testing.T) {
 	for range 3 {
 		<-scrapes
 		m.wantPrinted(m.command("east/node1", "sh", "-c", "clustermesh metrics | grep peer_connected"),
-			`causeway_peer_connected{cluster="west"} 1`, `causeway_peer_connected{cluster="north"} 0`)
+			`causeway_peer_connected{peer_cluster="west"} 1`, `causeway_peer_connected{peer_cluster="north"} 0`)
 	}
 	out, _ := run(t, m.bed, "east/node1", "clustermesh", "status")
 	if regexp.MustCompile(`north/node.*alive|\d\d% packet loss to cluster west`).MatchString(out) {

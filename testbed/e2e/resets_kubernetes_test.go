@@ -89,5 +89,5 @@ func TestKubernetesOpenConnections(t *testing.T) {
 	if err := k.bed.HealAll(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	m.waitPrinted("east/node1", `causeway_peer_connected{cluster="west"} 1`, "metrics")
+	m.waitPrinted("east/node1", `causeway_peer_connected{peer_cluster="west"} 1`, "metrics")
 }

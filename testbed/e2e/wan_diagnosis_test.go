@@ -34,7 +34,7 @@ func TestBrokenPairsAreNamed(t *testing.T) {
 	b.wantPrinted(b.command("east/node1", "clustermesh", "service", "list"), "west 3 of 4 (not on node2)")
 	b.wantPrinted(b.command("east/node1", "clustermesh", "members"), "alive, unreachable from this node")
 	b.wantPrinted(b.command("east/node1", "sh", "-c", "clustermesh metrics | grep unreachable_nodes"),
-		`causeway_unreachable_nodes{cluster="west"} 1`)
+		`causeway_unreachable_nodes{node_cluster="west"} 1`)
 	b.heal()
 
 	b.cut("east", "west/node2")

@@ -165,7 +165,7 @@ func TestWorkloadIdentity(t *testing.T) {
 	p.waitJWT()
 	p.survivesRotation(func() { m.command("east/node1", "clustermesh", "svid", "rotate-ca") })
 	m.wantPrinted(m.command("east/node1", "clustermesh", "svid", "list"), "shop/app", p.east.id, p.west.domain)
-	m.wantPrinted(m.command("east/node1", "clustermesh", "metrics"), "causeway_svids 1", `causeway_trust_bundle_roots{cluster="west"} 1`)
+	m.wantPrinted(m.command("east/node1", "clustermesh", "metrics"), "causeway_svids 1", `causeway_trust_bundle_roots{bundle_cluster="west"} 1`)
 
 	// A served connection would get the server's HTTP/2 settings.
 	for _, ns := range []string{m.bed.Internals().NodeNS("east", "node1"), m.bed.Internals().PodNS("west", "app")} {

@@ -11,7 +11,7 @@ var (
 	upDesc    = desc("server_up", "1 if this node's DNS server runs and has the host names, otherwise 0.")
 
 	responsesDesc = desc("responses_total", "Responses of this node's DNS server.", "rcode")
-	answersDesc   = desc("answers_total", "Responses that named a cluster's address.", "cluster")
+	answersDesc   = desc("answers_total", "Responses that named a cluster's address.", "backend_cluster")
 	limitedDesc   = desc("rate_limited_total",
 		"UDP queries over the rate limit (dropped, truncated), and TCP connections over a limit (rejected).", "action")
 	failingDesc = desc("failing_probes", "Public addresses that this node's DNS server cannot connect to.")

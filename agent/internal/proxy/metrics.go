@@ -34,6 +34,7 @@ func (p *Proxies) Metrics() []*dto.MetricFamily {
 			if !strings.HasPrefix(f.GetName(), p.role.metricsPrefix) {
 				continue
 			}
+			renameClusterLabel06(f)
 			if known := families[f.GetName()]; known != nil {
 				addMetrics(known, f)
 			} else {

@@ -19,25 +19,25 @@ import (
 // mesh, and all other values come from fixed sets.
 var (
 	metricInfo = describe("info", "Agent version and configuration. Always 1.",
-		"cluster", "node", "version", "encryption", "device_kind")
+		"local_cluster", "node", "version", "encryption", "device_kind")
 	metricProblems = describe("problems", "Number of problems reported by clustermesh status.")
 	metricDrops    = describe("dropped_packets_total",
 		"Packets dropped by the datapath since its BPF maps were created.", "reason", "direction")
 	metricDropBytes = describe("dropped_bytes_total",
 		"Bytes dropped by the datapath since its BPF maps were created.", "reason", "direction")
 	metricRows    = describe("table_rows", "Table rows by reconciliation status.", "table", "status")
-	metricAlive   = describe("nodes", "Nodes by cluster and liveness state.", "cluster", "state")
-	metricPeers   = describe("peer_connected", "1 if traffic to and from the peer cluster is flowing.", "cluster")
+	metricAlive   = describe("nodes", "Nodes by cluster and liveness state.", "node_cluster", "state")
+	metricPeers   = describe("peer_connected", "1 if traffic to and from the peer cluster is flowing.", "peer_cluster")
 	metricPathMTU = describe("path_mtu_bytes", "Measured path MTU for pod traffic to a cluster, in bytes.",
-		"cluster")
+		"peer_cluster")
 	metricTunnels = describe("tunnel_mode", "1 for the current mode of the tunnel to a node, 0 for other modes.",
-		"cluster", "node", "mode")
-	metricTunnelMTU = describe("tunnel_mtu_bytes", "MTU for pod traffic to a node, in bytes.", "cluster", "node")
+		"node_cluster", "node", "mode")
+	metricTunnelMTU = describe("tunnel_mtu_bytes", "MTU for pod traffic to a node, in bytes.", "node_cluster", "node")
 	metricHandshake = describe("wireguard_handshake_age_seconds",
-		"Seconds since the last handshake with a node. Absent until the first.", "cluster", "node")
-	metricSession     = describe("wireguard_session", "1 if there is a session with a node.", "cluster", "node")
-	metricReceived    = describe("wireguard_received_bytes_total", "Bytes received from a node.", "cluster", "node")
-	metricTransmitted = describe("wireguard_transmitted_bytes_total", "Bytes sent to a node.", "cluster", "node")
+		"Seconds since the last handshake with a node. Absent until the first.", "node_cluster", "node")
+	metricSession     = describe("wireguard_session", "1 if there is a session with a node.", "node_cluster", "node")
+	metricReceived    = describe("wireguard_received_bytes_total", "Bytes received from a node.", "node_cluster", "node")
+	metricTransmitted = describe("wireguard_transmitted_bytes_total", "Bytes sent to a node.", "node_cluster", "node")
 	metricDevices     = describe("wireguard_device", "1 for each WireGuard device. There are two during key rotation.",
 		"device", "kind")
 	metricDeviceDrops = describe("wireguard_device_dropped_packets_total",

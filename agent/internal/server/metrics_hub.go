@@ -7,12 +7,12 @@ import (
 var (
 	metricHubState = describe("hub_path_state",
 		"1 for the state of the path to a peer behind a hub: up, hub-unreachable, peer-unreachable, denied or unknown.",
-		"cluster", "hub", "state")
+		"peer_cluster", "hub", "state")
 	metricHubBytes = describe("hub_relayed_bytes_total",
 		"Bytes of pod traffic that this transit node relayed between a peer and the other peers, as their hub.",
-		"cluster", "direction")
+		"peer_cluster", "direction")
 	metricHubStreams = describe("hub_relayed_streams",
-		"Open connections that this transit node relays from other peers to a peer's etcd and peering API.", "cluster")
+		"Open connections that this transit node relays from other peers to a peer's etcd and peering API.", "peer_cluster")
 )
 
 func (e emitter) hubs(s *transit.Status) {

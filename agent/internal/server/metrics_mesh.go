@@ -13,22 +13,22 @@ import (
 // Metrics about peers, etcd, certificates and global services.
 var (
 	metricRoundTrip = describe("peer_round_trip_seconds", "Probe round-trip time to a peer over the pod network.",
-		"cluster")
+		"peer_cluster")
 	metricLost = describe("peer_lost_ratio", "Fraction of recent probes lost to (out) or from (in) a peer.",
-		"cluster", "direction")
+		"peer_cluster", "direction")
 	metricLag = describe("peer_sync_lag_seconds", "Age in seconds of the latest update from the peer's etcd.",
-		"cluster")
-	metricStores  = describe("store_connected", "1 if this node can reach the cluster's etcd.", "cluster")
+		"peer_cluster")
+	metricStores  = describe("store_connected", "1 if this node can reach the cluster's etcd.", "store_cluster")
 	metricMembers = describe("store_members", "Local etcd members by state. Absent until the first check.", "state")
 	metricSpace   = describe("store_quota_used_ratio",
 		"Share of its quota that the local etcd uses. 1 while it rejects writes. Absent if unknown.")
 	metricProxied = describe("store_proxied",
-		"1 if this node watches the cluster's etcd through other nodes, and 0 if directly.", "cluster")
+		"1 if this node watches the cluster's etcd through other nodes, and 0 if directly.", "store_cluster")
 	metricCerts = describe("certificate_expiry_timestamp_seconds", "Certificate expiry as a Unix timestamp.",
 		"certificate")
 	metricBackends = describe("service_backends",
 		"Active backends of a global Service, by cluster. On Kubernetes, one node per cluster exports it.",
-		"service", "cluster")
+		"service", "backend_cluster")
 )
 
 // serviceCluster is a global service in one of the clusters that declare it.

@@ -19,7 +19,7 @@ var (
 		"Expiry of the CA that signs SVIDs, as a Unix timestamp.")
 	metricWorkloadCARenewal = describe("workload_ca_renewal_failing",
 		"1 while an upstream CA is not renewing the CA that signs SVIDs, and otherwise 0.")
-	metricTrustRoots   = describe("trust_bundle_roots", "Roots in a cluster's trust bundle.", "cluster")
+	metricTrustRoots   = describe("trust_bundle_roots", "Roots in a cluster's trust bundle.", "bundle_cluster")
 	metricSVIDRejected = describe("workload_api_rejected_total",
 		"Rejected Workload API connections. The reason is unknown-caller or limit.", "reason")
 )

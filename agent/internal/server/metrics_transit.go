@@ -7,22 +7,22 @@ import (
 
 var (
 	metricPath = describe("peer_path", "1 for the path to a peer: direct, public or transit.",
-		"cluster", "path")
+		"peer_cluster", "path")
 	metricTransitUp = describe("transit_up",
 		"1 if pod traffic to a transit peer uses this transport. Both are 0 while no link works.",
-		"cluster", "transport")
+		"peer_cluster", "transport")
 	metricTransitReason = describe("transit_transport_reason",
 		"1 for why a peer has its transport: preferred, forced, udp-down, udp-loss, udp-policed, tcp-down or hub.",
-		"cluster", "reason")
+		"peer_cluster", "reason")
 	metricTransitLoss = describe("transit_udp_loss_ratio",
 		"Fraction of packets lost over UDP to or from a transit peer. While UDP is avoided, that of its last test.",
-		"cluster")
+		"peer_cluster")
 	metricTransitNodes = describe("transit_nodes", "The cluster's transit nodes, by whether this node reaches them.",
 		"state")
 	metricTransitLinks = describe("transit_links",
-		"Working links for pod traffic between this transit node and a peer.", "cluster", "transport")
+		"Working links for pod traffic between this transit node and a peer.", "peer_cluster", "transport")
 	metricTransitBytes = describe("transit_bytes_total", "Bytes of pod traffic that this transit node relayed.",
-		"cluster", "direction")
+		"peer_cluster", "direction")
 	metricTransitDenied = describe("transit_dropped_total",
 		"Datagrams dropped and connections rejected by the transit process.", "reason")
 )

@@ -92,12 +92,12 @@ func TestMetrics(t *testing.T) {
 	o.observe(request(o, b, func(r *exchange.Record) { r.Protocol = exchange.TCP }))
 	text := metrics(o)
 	for _, want := range []string{
-		`causeway_l7_requests_total{cluster="east",code="200",port="80",protocol="http/1.1",service="shop/web"} 1.0`,
-		`causeway_l7_requests_total{cluster="east",code="grpc:14",port="80",protocol="grpc",service="shop/web"} 1.0`,
-		`causeway_l7_requests_total{cluster="",code="503",port="80",protocol="http/1.1",service="shop/web"} 1.0`,
+		`causeway_l7_requests_total{backend_cluster="east",code="200",port="80",protocol="http/1.1",service="shop/web"} 1.0`,
+		`causeway_l7_requests_total{backend_cluster="east",code="grpc:14",port="80",protocol="grpc",service="shop/web"} 1.0`,
+		`causeway_l7_requests_total{backend_cluster="",code="503",port="80",protocol="http/1.1",service="shop/web"} 1.0`,
 		`causeway_l7_in_flight{port="80",service="shop/web"} 0.0`,
-		`causeway_l7_retries_total{cluster="east",port="80",service="shop/web"} 1.0`,
-		`causeway_l7_tcp_connections_total{cluster="east",port="80",service="shop/web"} 1.0`,
+		`causeway_l7_retries_total{backend_cluster="east",port="80",service="shop/web"} 1.0`,
+		`causeway_l7_tcp_connections_total{backend_cluster="east",port="80",service="shop/web"} 1.0`,
 		`causeway_l7_local_answers_total{port="80",reason="no backend",service="shop/web"} 1.0`,
 		`le="0.004096"} 2 # {trace_id="4bf92f3577b34da6a3ce929d0e0e4736"} 0.003`,
 	} {

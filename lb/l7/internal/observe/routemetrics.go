@@ -23,7 +23,7 @@ var (
 	gatewayDescs = routeDescs{
 		requests: gatewayDesc("requests_total",
 			"Completed requests, and with code `tcp`, connections of TCP and TLS routes.",
-			"gateway", "route", "rule", "cluster", "code"),
+			"gateway", "route", "rule", "backend_cluster", "code"),
 		failures: gatewayDesc("failures_total", "Requests, and connections of TCP and TLS routes, that failed.",
 			"gateway", "route", "rule"),
 		duration: gatewayDesc("request_duration_seconds",
@@ -38,7 +38,7 @@ var (
 	}
 	meshDescs = routeDescs{
 		requests: desc("route_requests_total", "Completed requests to a Service that has routes.",
-			"parent", "route", "rule", "cluster", "code"),
+			"parent", "route", "rule", "backend_cluster", "code"),
 		failures: desc("route_failures_total", "Failed requests to a Service that has routes.",
 			"parent", "route", "rule"),
 		duration: desc("route_request_duration_seconds", "Latency of requests to a Service that has routes.",
