@@ -1,3 +1,5 @@
+# No metric has the label cluster. Aggregations keep it for a ruler that sees several
+# clusters and tells them apart by it, as those of Thanos and Mimir do.
 groups:
 - name: causeway
   rules:
@@ -13,31 +15,31 @@ groups:
     for: 2m
     labels: {severity: critical}
     annotations:
-      summary: "No connectivity between {{ $labels.instance }} and cluster {{ $labels.cluster }}"
-      action: "Run clustermesh troubleshoot {{ $labels.cluster }}"
+      summary: "No connectivity between {{ $labels.instance }} and cluster {{ $labels.peer_cluster }}"
+      action: "Run clustermesh troubleshoot {{ $labels.peer_cluster }}"
   - alert: CausewayNodesUnreachable
     expr: causeway_unreachable_nodes > 0
     for: 2m
     labels: {severity: warning}
     annotations:
-      summary: "{{ $labels.instance }} cannot reach {{ $value }} live nodes of cluster {{ $labels.cluster }}"
+      summary: "{{ $labels.instance }} cannot reach {{ $value }} live nodes of cluster {{ $labels.node_cluster }}"
       action: "Run clustermesh status on that node, which names them and the cause"
   - alert: CausewayPacketsLost
     expr: causeway_peer_lost_ratio > 0.02
     for: 5m
     labels: {severity: warning}
     annotations:
-      summary: "{{ $value | humanizePercentage }} packet loss between {{ $labels.instance }} and cluster {{ $labels.cluster }} ({{ $labels.direction }})"
+      summary: "{{ $value | humanizePercentage }} packet loss between {{ $labels.instance }} and cluster {{ $labels.peer_cluster }} ({{ $labels.direction }})"
       action: "Check the network between the two clusters"
   - alert: CausewayServiceWithoutBackends
-    expr: sum by (service) (causeway_service_backends) == 0
+    expr: sum by (cluster, service) (causeway_service_backends) == 0
     for: 1m
     labels: {severity: critical}
     annotations:
       summary: "Global Service {{ $labels.service }} has no backends in any cluster"
       action: "Run kubectl describe service and kubectl get pods in each cluster"
   - alert: CausewayServiceFailedOver
-    expr: max by (service, client_cluster, lost_cluster) (causeway_service_failed_over) == 1
+    expr: max by (cluster, service, client_cluster, lost_cluster) (causeway_service_failed_over) == 1
     for: 1m
     labels: {severity: warning}
     annotations:
@@ -46,9 +48,9 @@ groups:
   - alert: CausewayServiceFailing
     # The thresholds are flow.FailingRatio and flow.MinFailures.
     expr: >-
-      sum by (service) (increase(causeway_service_results_total{result!="ok"}[5m]))
-      / sum by (service) (increase(causeway_service_results_total[5m])) >= 0.05
-      and sum by (service) (increase(causeway_service_results_total{result!="ok"}[5m])) >= 3
+      sum by (cluster, service) (increase(causeway_service_results_total{result!="ok"}[5m]))
+      / sum by (cluster, service) (increase(causeway_service_results_total[5m])) >= 0.05
+      and sum by (cluster, service) (increase(causeway_service_results_total{result!="ok"}[5m])) >= 3
     for: 5m
     labels: {severity: warning}
     annotations:
@@ -56,9 +58,9 @@ groups:
       action: "Run clustermesh troubleshoot service/{{ $labels.service }}"
   - alert: CausewayRouteFailing
     expr: >-
-      sum by (gateway, route) (increase(causeway_gateway_failures_total{route!=""}[5m]))
-      / sum by (gateway, route) (increase(causeway_gateway_requests_total[5m])) >= 0.05
-      and sum by (gateway, route) (increase(causeway_gateway_failures_total[5m])) >= 3
+      sum by (cluster, gateway, route) (increase(causeway_gateway_failures_total{route!=""}[5m]))
+      / sum by (cluster, gateway, route) (increase(causeway_gateway_requests_total[5m])) >= 0.05
+      and sum by (cluster, gateway, route) (increase(causeway_gateway_failures_total[5m])) >= 3
     for: 5m
     labels: {severity: warning}
     annotations:
@@ -83,7 +85,7 @@ groups:
     for: 2m
     labels: {severity: critical}
     annotations:
-      summary: "etcd of cluster {{ $labels.cluster }} is unreachable from {{ $labels.instance }}"
+      summary: "etcd of cluster {{ $labels.store_cluster }} is unreachable from {{ $labels.instance }}"
       action: "Restart etcd or check the network path. Until then, agents use its last known state"
   - alert: CausewayCertificateEnds
     # The peering API certificate is valid for a day and renewed 8 hours before expiry.
@@ -97,25 +99,25 @@ groups:
       action: "Run clustermesh certs to see why renewal failed"
   - alert: CausewayWorkloadCANotRenewed
     # An upstream CA is first asked when two thirds of the intermediate's lifetime remain.
-    expr: count(causeway_workload_ca_renewal_failing == 1) > 0
+    expr: count by (cluster) (causeway_workload_ca_renewal_failing == 1) > 0
     for: 10m
     labels: {severity: warning}
     annotations:
       summary: "The upstream CA is not renewing the CA that signs SVIDs for {{ $value }} nodes"
       action: "Run clustermesh status for the upstream's error, and the time at which issuance stops"
   - alert: CausewayDNSDelegation
-    expr: max by (delegation) (causeway_global_dns_zones{delegation=~"broken|impaired"}) > 0
+    expr: max by (cluster, delegation) (causeway_global_dns_zones{delegation=~"broken|impaired"}) > 0
     for: 15m
     labels: {severity: warning}
     annotations:
       summary: "The delegation of {{ $value }} global DNS zones is {{ $labels.delegation }}"
       action: "Run clustermesh global-dns check for the findings"
   - alert: CausewayNodeNotAlive
-    expr: max by (cluster) (causeway_nodes{state=~"suspect|dead|agent-down"}) > 0
+    expr: max by (cluster, node_cluster) (causeway_nodes{state=~"suspect|dead|agent-down"}) > 0
     for: 10m
     labels: {severity: warning}
     annotations:
-      summary: "{{ $value }} nodes or agents in cluster {{ $labels.cluster }} are down"
+      summary: "{{ $value }} nodes or agents in cluster {{ $labels.node_cluster }} are down"
       action: "Run clustermesh members to find them"
   - alert: CausewayMapFull
     expr: causeway_map_waiting_entries > 0
