@@ -13,6 +13,7 @@ import (
 	"causeway/agent/internal/services"
 	"causeway/clustermesh"
 	"causeway/clustermesh/gossip"
+	"causeway/clustermesh/servicestate"
 	"causeway/clustermesh/table"
 	"causeway/identity"
 	"causeway/identity/nodeapi"
@@ -46,6 +47,7 @@ type exportPart struct {
 	gossip             *gossip.Gossip
 	publishNews        func(clustermesh.News)
 	exportSettled      *callback[func(key string) bool]
+	serviceStates      *servicestate.Publisher
 
 	// exporter is nil without Kubernetes.
 	exporter *clustermesh.Exporter
@@ -113,6 +115,7 @@ func (p *exportPart) lead(ctx context.Context) {
 		Tables: p.tables, View: p.balancer.View, Tell: p.kubernetes.Event, Grace: services.FindingGrace,
 	}
 	tasks.Go(func() error { return f.Run(ctx) })
+	tasks.Go(func() error { p.serviceStates.Lead(ctx); return nil })
 	tasks.Go(func() error { return p.policies.Lead(ctx) })
 	tasks.Go(func() error { p.boot.recordShared(ctx, p.policies.Shared); return nil })
 	tasks.Go(func() error { return p.removeDeletedNodes(ctx) })

@@ -204,13 +204,16 @@ func wire(r *runner, cfg Config, log *slog.Logger, clock wallclock.Clock, tables
 		cfg: cfg, transit: transit.client, own: node.own, balancer: services.balancer, kubernetes: kubernetes.source,
 		setNodeMarks: gatewayPath.setNode, gossip: gossip.member,
 	})
+	serviceStates := start(r, &serviceStatesPart{
+		cfg: cfg, log: log, tables: tables, store: etcd.client, history: history.recorder, kubernetes: kubernetes.source,
+	})
 	export := start(r, &exportPart{
 		cfg: cfg, log: log, tables: tables, boot: boot, nodeAPI: credentials.nodeAPI, store: etcd.client,
 		channels: stores.channels, node: node.info, own: node.own, external: node.external,
 		gatewayRows: gatewayRows.rows, balancer: services.balancer, kubernetes: kubernetes.source,
 		kubernetesSynced: kubernetes.synced, handoverUnfinished: handover.unfinished, policies: policies.enforcer,
 		removeDeletedNodes: departed.removeDeleted, gossip: gossip.member, publishNews: gossip.publishNews,
-		exportSettled: &gossip.exportSettled,
+		exportSettled: &gossip.exportSettled, serviceStates: serviceStates.publisher,
 	})
 	r.problems.Register(gatewayObjects.problems, probes.problems, gossip.problems)
 	pathCheck := start(r, &pathCheckPart{

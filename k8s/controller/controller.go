@@ -127,6 +127,7 @@ func Run(ctx context.Context, cfg Config) error {
 		tasks.Go(func() error { return serveHealth(ctx, cfg.HealthSocket, c.problem) })
 	}
 	tasks.Go(func() error { c.api.Run(ctx); return nil })
+	tasks.Go(func() error { c.withdrawStates(ctx); return nil })
 	tasks.Go(func() error { return c.campaign(ctx) })
 	return tasks.Wait()
 }

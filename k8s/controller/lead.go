@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"causeway/clustermesh/servicestate"
 	"causeway/internal/wait"
 	"causeway/k8s/controller/internal/dnswatch"
 	"causeway/k8s/objects"
@@ -86,7 +87,9 @@ func (c *controller) lead(ctx context.Context, term *publish.Term) error {
 	defer dns.Close()
 	hosts := newExternalHosts(ctx, c.ExternalBackendCIDRs, dns)
 	exports := newExportedServices(c.Holder.Namespace, c.api.Get, wake)
-	tasks = append(tasks, names, hosts, exports)
+	states := newServiceStates(c.api.Get, wake)
+	stateRecords := c.watchListed(ctx, servicestate.ClusterPrefix, states.apply)
+	tasks = append(tasks, names, hosts, exports, states)
 
 	policies := &policyKeeper{store: c.store, definition: c.api.PolicyDefinition, log: c.Log}
 	reminder := time.NewTicker(reminderInterval)
@@ -132,6 +135,11 @@ func (c *controller) lead(ctx context.Context, term *publish.Term) error {
 				return nil
 			}
 			routes.applyReports(batch)
+		case batch, open := <-stateRecords:
+			if !open {
+				return nil
+			}
+			states.apply(batch)
 		case <-named.due(reread):
 			named.refresh(ctx)
 		case <-woken:

@@ -17,6 +17,7 @@ import (
 	"causeway/k8s/install/internal/etcdstore"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/skew06"
+	"causeway/k8s/install/internal/sweep"
 	"causeway/k8s/install/options"
 	"causeway/k8s/install/progress"
 	"causeway/k8s/newnodes"
@@ -26,7 +27,11 @@ import (
 // A rollback applies this version's objects with the image of version.Previous. So
 // pod specs pass new settings in environment variables, which that image ignores.
 
-const untaintTimeout = time.Minute
+const (
+	untaintTimeout = time.Minute
+	// sweepTimeout suffices for 15,000 global Services.
+	sweepTimeout = 5 * time.Minute
+)
 
 var rejectedOptions = rollback.Loss{
 	Feature: "new options", Fatal: true, Effect: "pods would not start, or not be replaced",
@@ -102,7 +107,7 @@ func (c *Cluster) FinishRollback(ctx context.Context, o options.Options, report 
 		err = c.rollouts.WaitForAll(ctx, workloads, report)
 	}
 	// One node that fails the rollout must not leave the others tainted.
-	if err := errors.Join(err, c.openNewNodes(ctx, o, report)); err != nil {
+	if err := errors.Join(err, c.openNewNodes(ctx, o, report), c.removeServiceStates(ctx, report)); err != nil {
 		return err
 	}
 
@@ -137,6 +142,17 @@ func (c *Cluster) openNewNodes(ctx context.Context, o options.Options, report fu
 		report(progress.Step{Object: "startup taint of " + progress.Nodes(untainted), Did: progress.Deleted})
 	}
 	return err
+}
+
+// removeServiceStates removes the conditions that the previous controller would leave as they are.
+func (c *Cluster) removeServiceStates(ctx context.Context, report func(progress.Step)) error {
+	if errors.Is(ctx.Err(), context.Canceled) {
+		return nil
+	}
+
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), sweepTimeout)
+	defer cancel()
+	return sweep.New(c.api, report).RemoveServiceStates(ctx)
 }
 
 // existing returns the objects that the cluster has.

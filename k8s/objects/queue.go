@@ -49,6 +49,13 @@ func (q *queue) put(id routing.ID, w write) {
 	q.keys.Add(id)
 }
 
+// cancel drops the object's pending write, if it has one.
+func (q *queue) cancel(id routing.ID) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	delete(q.pending, id)
+}
+
 func (q *queue) len() int {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -32,7 +32,8 @@ type Writer struct {
 	// Routes have their own queue, so that thousands of them do not delay a
 	// Gateway's status or a Service's address.
 	// Likewise, a namespace's exports do not delay an external host's failover.
-	routes, statuses, services, exports, events *queue
+	// And a lost cluster changes the states of all global Services.
+	routes, statuses, services, exports, states, events *queue
 
 	mu     sync.Mutex
 	warned map[routing.ID]time.Time
@@ -44,14 +45,14 @@ func (c *Client) NewWriter() *Writer {
 	return &Writer{
 		c: c, routes: newQueue(100, 200, 2, log), statuses: newQueue(20, 50, 2, log),
 		services: newQueue(20, 50, 2, log), exports: newQueue(20, 50, 2, log), events: newQueue(5, 50, 1, log),
-		warned: map[routing.ID]time.Time{},
+		states: newQueue(50, 200, 4, log), warned: map[routing.ID]time.Time{},
 	}
 }
 
 // Run writes until ctx ends. Each write first waits for barrier.
 func (w *Writer) Run(ctx context.Context, barrier func(context.Context) error) {
 	var tasks sync.WaitGroup
-	for _, q := range []*queue{w.routes, w.statuses, w.services, w.exports, w.events} {
+	for _, q := range []*queue{w.routes, w.statuses, w.services, w.exports, w.states, w.events} {
 		tasks.Go(func() { q.run(ctx, barrier) })
 	}
 	tasks.Wait()

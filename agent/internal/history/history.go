@@ -57,8 +57,9 @@ type Proxies struct {
 
 // Recorder keeps a node's history. It is safe for concurrent use.
 type Recorder struct {
-	cfg     Config
-	unsaved chan struct{}
+	cfg      Config
+	unsaved  chan struct{}
+	follower follower
 
 	// These belong to Run.
 	proxies   Proxies
@@ -85,6 +86,7 @@ func New(cfg Config) *Recorder {
 		cfg: cfg, unsaved: make(chan struct{}, 1), told: map[string]bool{},
 		dirty: map[lb.Name]struct{}{}, tracker: newTracker(),
 	}
+	r.follower.started = make(chan struct{})
 	r.load()
 	return r
 }
@@ -136,7 +138,8 @@ func (r *Recorder) step(read statedb.ReadTxn) time.Time {
 		r.pollProxies()
 	}
 
-	changes, busy := r.pass(read, r.cfg.Now())
+	changes, examined, busy := r.pass(read, r.cfg.Now())
+	r.follower.passed(examined, busy)
 	for _, c := range changes {
 		r.cfg.Log.Info("event: " + c.Describe())
 		if c.announce && r.cfg.Announce != nil {
@@ -154,7 +157,7 @@ func (r *Recorder) step(read statedb.ReadTxn) time.Time {
 }
 
 // pass examines what has changed. busy is true while a subject has yet to settle.
-func (r *Recorder) pass(read statedb.ReadTxn, now time.Time) (changes []change, busy bool) {
+func (r *Recorder) pass(read statedb.ReadTxn, now time.Time) (changes []change, examined []lb.Name, busy bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
@@ -174,6 +177,7 @@ func (r *Recorder) pass(read statedb.ReadTxn, now time.Time) (changes []change, 
 	for name := range r.dirty {
 		r.observeService(read, name, now)
 	}
+	examined = r.examined()
 	r.dirty = map[lb.Name]struct{}{}
 	r.meshDirty = false
 	r.tracker.starting = false
@@ -188,7 +192,7 @@ func (r *Recorder) pass(read statedb.ReadTxn, now time.Time) (changes []change, 
 	if modified {
 		wait.Notify(r.unsaved)
 	}
-	return changes, len(r.tracker.unsettled) > 0
+	return changes, examined, len(r.tracker.unsettled) > 0
 }
 
 // Services returns the Services that are down, and then those that have failed over. Unlike

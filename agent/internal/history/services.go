@@ -42,11 +42,16 @@ type serviceFacts struct {
 	byProxy bool
 }
 
-func (r *Recorder) observeService(read statedb.ReadTxn, name lb.Name, now time.Time) {
+// isGlobal reports whether this cluster's clients of a Service may be served by other clusters.
+func (r *Recorder) isGlobal(read statedb.ReadTxn, name lb.Name) bool {
 	t := r.cfg.Tables
+	own, _, declared := t.Services.Get(read, t.Services.ByKey(r.cfg.Self.Cluster+"/"+name.String()))
+	return declared && own.Object.Global && !own.Object.InternalLocal && len(own.Object.Ports) > 0
+}
+
+func (r *Recorder) observeService(read statedb.ReadTxn, name lb.Name, now time.Time) {
 	k := key{Service: name.String()}
-	own, _, declared := t.Services.Get(read, t.Services.ByKey(r.cfg.Self.Cluster+"/"+k.Service))
-	if !declared || !own.Object.Global || own.Object.InternalLocal || len(own.Object.Ports) == 0 {
+	if !r.isGlobal(read, name) {
 		r.tracker.forget(k)
 		delete(r.told, k.Service)
 		return

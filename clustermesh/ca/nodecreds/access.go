@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"causeway/clustermesh/servicestate"
 	"causeway/identity/pki"
 	"causeway/kvstore"
 	"causeway/kvstore/etcd"
@@ -38,7 +39,7 @@ func role(kubernetes bool) etcd.Role {
 	r.Write = append(r.Write, globaldns.PublisherKey)
 	if kubernetes {
 		r.Read = append(r.Read, private+"gateway/", RevokedPrefix)
-		r.Write = append(r.Write, private+"exporter/", served.Prefix)
+		r.Write = append(r.Write, private+"exporter/", served.Prefix, servicestate.Prefix)
 	} else {
 		r.Write = append(r.Write, private+"gateway/", private+"policy/keys/", private+"workload-ca-rotation")
 		r.Write = append(r.Write, globaldns.DeclarationsPrefix)

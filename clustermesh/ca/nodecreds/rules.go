@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"causeway/clustermesh/servicestate"
 	"causeway/identity"
 	"causeway/identity/pki"
 	"causeway/internal/codec"
@@ -83,7 +84,7 @@ func (j *judge) check(w etcd.Write) error {
 		return j.signed(w)
 	case j.Object == "" && under(private+"gateway/"):
 		return nil
-	case w.Key == globaldns.PublisherKey:
+	case w.Key == globaldns.PublisherKey, j.Object != "" && w.Key == servicestate.PublisherKey:
 		return own(w)
 	case w.Leased:
 		return errLeased
@@ -103,6 +104,8 @@ func (j *judge) check(w etcd.Write) error {
 	case w.Key == private+"gossip" && !w.Delete:
 		return gossipRing(w)
 	case served.ValidKey(w.Key) && (w.Delete || string(w.Value) == served.Value):
+		return nil
+	case j.Object != "" && under(servicestate.RecordsPrefix):
 		return nil
 	case under(globaldns.DocumentsPrefix(j.cluster)), j.Object == "" && under(globaldns.DeclarationsPrefix):
 		return nil
@@ -147,6 +150,7 @@ func ownerByKey(cluster, key string) string {
 	for _, name := range []string{
 		part(identity.NodesPrefix(cluster), 0, 1), part(identity.SyncedPrefix(cluster), 0, 1), part(identity.ClaimsPrefix(cluster), 0, 2),
 		part(identity.IdentitiesPrefix(cluster)+"refs/", 1, 2), part(private+"policy/nodes/", 0, 1), part(migratedPrefix, 0, 1), slice,
+		part(servicestate.NodesPrefix, 0, 1),
 	} {
 		// Names that start with an underscore are the exporter's.
 		if name != "" && name[0] != '_' {

@@ -16,6 +16,7 @@ import (
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/progress"
 	"causeway/k8s/internal/peerings"
+	"causeway/k8s/objects"
 	"causeway/k8s/watch"
 	"causeway/lb/gateway"
 )
@@ -31,21 +32,46 @@ func statusKinds() kinds.List {
 // ResetStatuses keeps objects from claiming to be exported, served or enforced.
 func (s Sweeper) ResetStatuses(ctx context.Context) (failed error) {
 	for _, k := range statusKinds() {
-		reset := 0
-		err := s.Each(ctx, Query{Kind: k}, func(api dynamic.ResourceInterface, o *unstructured.Unstructured) (err error) {
-			if removeOwnStatus(o) {
-				if _, err = api.UpdateStatus(ctx, o, metav1.UpdateOptions{}); err == nil {
-					reset++
-				}
-			}
-			return err
-		})
-		failed = errors.Join(failed, err)
-		if reset > 0 {
-			s.report(progress.Step{Object: "status of " + k.Resource, Did: progress.Deleted, Text: fmt.Sprint(reset)})
-		}
+		failed = errors.Join(failed, s.reset(ctx, k, removeOwnStatus))
 	}
-	return failed
+	return errors.Join(failed, s.RemoveServiceStates(ctx))
+}
+
+// RemoveServiceStates removes the conditions that have the state of global Services.
+func (s Sweeper) RemoveServiceStates(ctx context.Context) error {
+	return s.reset(ctx, kinds.Named("Service"), func(o *unstructured.Unstructured) bool {
+		status, _ := o.Object["status"].(map[string]any)
+		all, _ := status["conditions"].([]any)
+		others := slices.DeleteFunc(slices.Clone(all), func(item any) bool {
+			fields, _ := item.(map[string]any)
+			kind, _ := fields["type"].(string)
+			return slices.Contains(objects.StateConditions, kind)
+		})
+		if len(others) == len(all) {
+			return false
+		}
+
+		status["conditions"] = others
+		return true
+	})
+}
+
+// reset writes the statuses that remove has changed.
+func (s Sweeper) reset(ctx context.Context, k kinds.Kind, remove func(*unstructured.Unstructured) bool) error {
+	reset := 0
+	err := s.Each(ctx, Query{Kind: k}, func(api dynamic.ResourceInterface, o *unstructured.Unstructured) (err error) {
+		if remove(o) {
+			if _, err = api.UpdateStatus(ctx, o, metav1.UpdateOptions{}); err == nil {
+				reset++
+			}
+		}
+		return err
+	})
+
+	if reset > 0 {
+		s.report(progress.Step{Object: "status of " + k.Resource, Did: progress.Deleted, Text: fmt.Sprint(reset)})
+	}
+	return err
 }
 
 // removeOwnStatus removes Causeway's part of a status, and reports whether there
