@@ -17,7 +17,7 @@ import (
 
 func TestConnectShowsProgress(t *testing.T) {
 	a := clitest.NewFakeAgent(t, map[string]string{"POST /v1/connect": clitest.ConnectOK})
-	got := runCLI(t, nil, "connect", clitest.TokenSecret, "--introduce", "--socket", a.Socket)
+	got := runCLI(t, nil, "connect", clitest.TokenSecret, "--introduce", "-v", "--socket", a.Socket)
 	want := `   0.01s  ok         east → west    TCP              172.29.2.11:7958/tcp        1.2 ms
    0.02s  skipped    west → east    gossip UDP                                           east does not gossip
    0.03s  plan       west, ID 2, reads what east exports

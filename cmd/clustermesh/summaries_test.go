@@ -41,6 +41,9 @@ func TestConnectPrintsOneLinePerPhase(t *testing.T) {
 	if got := onTerminal(t, "connect", clitest.TokenSecret, "--socket", a.Socket); got != (result{cli.ExitOK, want, ""}) {
 		t.Errorf("got %+v, want\n%s", got, want)
 	}
+	if got := runCLI(t, nil, "connect", clitest.TokenSecret, "--socket", a.Socket); got != (result{cli.ExitOK, want, ""}) {
+		t.Errorf("a pipe got %+v, want\n%s", got, want)
+	}
 	if got := onTerminal(t, "connect", clitest.TokenSecret, "-v", "--socket", a.Socket); !strings.Contains(got.out, "TLS") || !strings.Contains(got.out, "created a user") {
 		t.Errorf("--verbose omits events:\n%s", got.out)
 	}

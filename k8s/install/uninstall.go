@@ -23,6 +23,11 @@ func (c *Cluster) Uninstall(ctx context.Context, namespace string, purge bool, r
 	return c.Remove(ctx, o, purge, report)
 }
 
+// WarnOfPeers reports the peers that an uninstall would leave connected.
+func (c *Cluster) WarnOfPeers(ctx context.Context, o *options.Options, report func(progress.Step)) {
+	c.uninstaller.WarnOfPeers(ctx, o, report)
+}
+
 // Remove is Uninstall with the installation's options, in which the caller may
 // have replaced an image that does not run.
 func (c *Cluster) Remove(ctx context.Context, o *options.Options, purge bool, report func(progress.Step)) error {

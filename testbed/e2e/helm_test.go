@@ -43,6 +43,12 @@ func (k *kube) helm(major int, cluster string) *helm {
 // try runs Helm and returns its standard output. An error contains all output,
 // but not the hooks' logs: a test can assert that Helm itself shows a message.
 func (h *helm) try(args ...string) (string, error) {
+	out, _, err := h.run(args...)
+	return out, err
+}
+
+// run is try that also returns stderr, where Helm prints the hooks' logs.
+func (h *helm) run(args ...string) (stdout, stderr string, err error) {
 	cmd := exec.CommandContext(h.k.Context(), h.program,
 		slices.Concat(args, []string{"--kube-context", h.cluster, "--namespace", h.namespace})...)
 	// The user's HELM_ variables could select another server or storage driver.
@@ -55,12 +61,12 @@ func (h *helm) try(args ...string) (string, error) {
 	cmd.Stdout = &out
 	cmd.Stderr = &problems
 	began := time.Now()
-	err := cmd.Run()
+	err = cmd.Run()
 	h.k.Logf("%s: helm %s (%.0f s)", h.cluster, strings.Join(args, " "), time.Since(began).Seconds())
 	if err != nil {
 		err = fmt.Errorf("helm %s in %s: %w:\n%s%s", args[0], h.cluster, err, &out, &problems)
 	}
-	return out.String(), err
+	return out.String(), problems.String(), err
 }
 
 // must is try that fails the test, with the logs of the hook Jobs.

@@ -98,7 +98,7 @@ func TestConnectThroughAHub(t *testing.T) {
 	token := strings.TrimSpace(m.command("north/node1", "sh", "-c", "clustermesh token create --via east 2>/dev/null"))
 	connect := func(wantCode int, want string, flags ...string) {
 		t.Helper()
-		said, code := run(t, m.bed, "west/node1", append([]string{"clustermesh", "connect", token}, flags...)...)
+		said, code := run(t, m.bed, "west/node1", append([]string{"clustermesh", "connect", token, "-v"}, flags...)...)
 		if code != wantCode || !strings.Contains(said, want) {
 			t.Fatalf("connect %v exits with %d, want %d and %q:\n%s", flags, code, wantCode, want, said)
 		}
@@ -176,7 +176,7 @@ func TestDistantHubWithoutIsolation(t *testing.T) {
 	connect := func(parts ...string) {
 		t.Helper()
 		token := strings.TrimSpace(m.command("north/node1", "sh", "-c", "clustermesh token create --via east 2>/dev/null"))
-		said := m.command("west/node1", "clustermesh", "connect", token, "--via", "east")
+		said := m.command("west/node1", "clustermesh", "connect", token, "--via", "east", "-v")
 		t.Logf("connect through the hub:\n%s", said)
 		m.wantPrinted(said, parts...)
 	}

@@ -286,7 +286,7 @@ func mirrorWithoutControlPlane(m *kubeMesh) {
 func mirrorWriteAccess(m *kubeMesh) {
 	waitAgentsMayWrite(m.kube, "east", "no")
 	waitAgentsMayWrite(m.kube, "west", "yes")
-	if out := m.must("upgrade", "--context", "west", "--node-credentials"); !strings.Contains(out, "causeway-agent-upgrade") {
+	if out := m.must("upgrade", "--context", "west", "--node-credentials", "-o", "wide"); !strings.Contains(out, "causeway-agent-upgrade") {
 		m.Error("the agents lost their access before they were replaced")
 	}
 	waitAgentsMayWrite(m.kube, "west", "no")

@@ -178,7 +178,7 @@ func (m *kubeMesh) withManifest(cluster, manifest, verb string) {
 func (k *kube) killUninstall(cluster, object string, flags ...string) {
 	k.Helper()
 	cmd := exec.CommandContext(k.Context(), k.bed.Internals().Binary(),
-		append([]string{"uninstall", "--yes", "--context", cluster}, flags...)...)
+		append([]string{"uninstall", "--yes", "-o", "wide", "--context", cluster}, flags...)...)
 	cmd.Env = append(os.Environ(), "KUBECONFIG="+k.bed.Kubeconfig())
 	out, err := cmd.StdoutPipe()
 	cmd.Stderr = cmd.Stdout

@@ -235,7 +235,7 @@ func TestKubernetesSharedUI(t *testing.T) {
 		s.awaitOutput(func() (string, error) { return s.fetch("alice", "/flows") }, "may not list pods in any namespace")
 	})
 	s.subtest("removal", func(s sharedUI) {
-		for line := range strings.Lines(s.must("upgrade", "--context", "east")) {
+		for line := range strings.Lines(s.must("upgrade", "--context", "east", "-o", "wide")) {
 			if regexp.MustCompile(`^(created|configured|deleted) .*(causeway-(ui|observer|agent)|hubble)`).MatchString(line) {
 				s.Errorf("an upgrade without flags: %s", line)
 			}

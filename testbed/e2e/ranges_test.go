@@ -34,7 +34,7 @@ func sameRanges(t *testing.T, o testbed.Options) *mesh {
 func (m *mesh) join(to, cluster string, flags ...string) (said string, code int) {
 	m.Helper()
 	token := strings.TrimSpace(m.command(to+"/node1", "sh", "-c", "clustermesh token create --introduce 2>/dev/null"))
-	return run(m.T, m.bed, cluster+"/node1", append([]string{"clustermesh", "connect", token, "--introduce"}, flags...)...)
+	return run(m.T, m.bed, cluster+"/node1", append([]string{"clustermesh", "connect", token, "--introduce", "-v"}, flags...)...)
 }
 
 func (m *mesh) wantPrinted(said string, parts ...string) {

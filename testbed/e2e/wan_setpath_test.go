@@ -20,7 +20,7 @@ const allowNodes = "--allow-node-address-change"
 func (m *mesh) setPath(cluster, peer string, args ...string) (said string, code int) {
 	m.Helper()
 	began := time.Now()
-	said, code = run(m.T, m.bed, cluster+"/node1", append([]string{"clustermesh", "peers", "set-path", peer}, args...)...)
+	said, code = run(m.T, m.bed, cluster+"/node1", append([]string{"clustermesh", "peers", "set-path", "-v", peer}, args...)...)
 	m.Logf("set-path %v in %s took %s:\n%s", args, cluster, time.Since(began).Round(time.Millisecond), said)
 	return said, code
 }

@@ -113,7 +113,20 @@ func (l *PeerList) decode(data []byte, ca string) []string {
 	if saved.CA != ca {
 		return nil
 	}
-	return slices.DeleteFunc(saved.Peers, func(name string) bool { return validate.Name("cluster", name) != nil })
+	return saved.names()
+}
+
+// ListedPeers returns the peers in the data of a [PeerList], or none if it is damaged.
+func ListedPeers(data []byte) []string {
+	var saved savedPeers
+	if json.Unmarshal(data, &saved) != nil {
+		return nil
+	}
+	return saved.names()
+}
+
+func (s savedPeers) names() []string {
+	return slices.DeleteFunc(s.Peers, func(name string) bool { return validate.Name("cluster", name) != nil })
 }
 
 // comparePeers returns the next list, and the saved peers that etcd knows nothing of. A

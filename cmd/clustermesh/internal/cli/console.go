@@ -29,7 +29,7 @@ type Console struct {
 	// is set.
 	Width func() int
 	wide  bool
-	// verbose gives a terminal the full output, which pipes always get.
+	// verbose asks for the full output.
 	verbose bool
 }
 
@@ -45,11 +45,19 @@ func FormatFlag(cmd *cobra.Command, f *render.Format, isWide *bool) {
 
 // VerboseFlag adds -v to a command.
 func (con *Console) VerboseFlag(cmd *cobra.Command, usage string) {
-	cmd.Flags().BoolVarP(&con.verbose, "verbose", "v", false, usage+" (the default unless on a terminal)")
+	con.DetailsFlag(cmd, usage+" (the default unless on a terminal)")
 }
 
+// DetailsFlag is VerboseFlag for a command that prints the same text to a pipe as to a terminal.
+func (con *Console) DetailsFlag(cmd *cobra.Command, usage string) {
+	cmd.Flags().BoolVarP(&con.verbose, "verbose", "v", false, usage)
+}
+
+// Detailed reports whether --verbose or -o wide was given.
+func (con *Console) Detailed() bool { return con.verbose || con.wide }
+
 // Summarize reports whether to print a summary instead of the full output.
-func (con *Console) Summarize() bool { return con.Terminal && !con.verbose && !con.wide }
+func (con *Console) Summarize() bool { return con.Terminal && !con.Detailed() }
 
 // Wide reports whether -o wide was given.
 func (con *Console) Wide() bool { return con.wide }

@@ -6,7 +6,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"causeway/cmd/clustermesh/internal/cli"
-	"causeway/cmd/clustermesh/internal/render"
 	"causeway/k8s/install"
 	"causeway/k8s/install/options"
 	"causeway/k8s/install/progress"
@@ -33,7 +32,10 @@ helm uninstall. To do the same later, run clustermesh uninstall.`,
 			if err != nil {
 				return err
 			}
-			return c.CleanRelease(cmd.Context(), k.Namespace, image, installer{&e.Console}.reportSteps(render.FormatTable, false))
+
+			report, flush := installer{&e.Console}.reportInOneLine()
+			defer flush()
+			return c.CleanRelease(cmd.Context(), k.Namespace, image, report)
 		},
 	}
 	k.Add(cmd)

@@ -45,9 +45,9 @@ func NewInstallCommand(e *cli.Env) *cobra.Command {
 		Use:   "install",
 		Short: "Install Causeway in a Kubernetes cluster",
 		Long: `Install Causeway in a Kubernetes cluster with server-side apply: an agent on every node, a dedicated
-etcd, CRDs and RBAC rules. It reports each object, waits for the pods, and then starts a test pod.
-Running it again applies only the differences. --gateway serves Gateway API and Ingress, and adds
-the classes named causeway, and Gateway API's CRDs if they are missing.
+etcd, CRDs and RBAC rules. It waits for the pods, and then starts a test pod. It prints each stage,
+and with -o wide each object. Running it again applies only the differences. --gateway serves
+Gateway API and Ingress, and adds the classes named causeway, and Gateway API's CRDs if missing.
 
 Settings are detected from the cluster where possible. Before anything changes, preflight checks
 cover the Kubernetes version, the nodes' kernels, your permissions, an existing CNI plugin and its
@@ -206,7 +206,8 @@ func (ins installer) install(cmd *cobra.Command, i *installFlags, upgrade bool) 
 		ins.WarnAboutPolicies(cmd.Context(), i.kube)
 	}
 	created := false
-	say := ins.reportSteps(i.f, i.dry)
+	say, flush := ins.reportStages(i.f, i.dry)
+	defer flush()
 	report := func(s progress.Step) {
 		created = created || s.Did == progress.Created
 		say(s)
@@ -239,6 +240,7 @@ func (ins installer) install(cmd *cobra.Command, i *installFlags, upgrade bool) 
 	if upgrade || !created {
 		return nil
 	}
+	flush()
 	ins.PrintNext(i.f, cli.HintsAfterInstall(i.kube.Context)...)
 	return nil
 }
@@ -304,39 +306,6 @@ func (i *installFlags) options(
 	return o, ins.plan(cmd, i, c, &has, o)
 }
 
-// dryRunActions holds a dry run's wording for each action.
-var dryRunActions = map[string]string{progress.Created: "would create", progress.Configured: "would change", progress.Deleted: "would delete"}
-
-// reportSteps prints the action taken on each object, or with dry the planned action.
-func (ins installer) reportSteps(f render.Format, dry bool) func(progress.Step) {
-	p := ins.Printer()
-	width := len(progress.Configured)
-	if dry {
-		width = len(dryRunActions[progress.Created])
-	}
-	return func(s progress.Step) {
-		if f != render.FormatTable {
-			_ = render.Encode(ins.Out, f, s, true)
-			return
-		}
-		color := map[string]string{progress.Unchanged: render.Faint, progress.Waiting: render.Faint, progress.Ready: render.Green, progress.Deleted: render.Yellow}[s.Did]
-		text := ""
-		if s.Text != "" {
-			text = "  " + render.Printable(s.Text)
-		}
-		did := s.Did
-		if dry {
-			did = cmp.Or(dryRunActions[did], did)
-		}
-
-		line := fmt.Sprintf("%s  %s%s\n", p.Paint(color, render.Pad(did, width)), render.Printable(s.Object), text)
-		p.Printf("%s", line)
-		if s.Warns || s.Did == progress.Warning {
-			ins.CopyWarning(line)
-		}
-	}
-}
-
 func NewUninstallCommand(e *cli.Env) *cobra.Command {
 	k := cli.KubeFlags{}
 	var yes, purge bool
@@ -365,7 +334,8 @@ listed. Run the command again to clean them, or to clean up after a Helm release
 			if err != nil {
 				return err
 			}
-			report := installer{&e.Console}.reportSteps(f, false)
+			report, flush := installer{&e.Console}.reportStages(f, false)
+			defer flush()
 			o, err := c.Installed(cmd.Context(), k.Namespace)
 			if errors.Is(err, install.ErrNotInstalled) && c.HasLeftovers(cmd.Context(), k.Namespace) {
 				nodes.Namespace, nodes.Image = k.Namespace, cmp.Or(nodes.Image, defaultImage())
@@ -380,6 +350,7 @@ listed. Run the command again to clean them, or to clean up after a Helm release
 			}
 			o.CNI.BinDir = cmp.Or(nodes.CNI.BinDir, o.CNI.BinDir)
 			o.CNI.ConfDir = cmp.Or(nodes.CNI.ConfDir, o.CNI.ConfDir)
+			c.WarnOfPeers(cmd.Context(), o, report)
 			if !yes {
 				what := "Its pods keep the primary CNI plugin's network but lose access to other clusters."
 				if o.Mode == options.ModeCNI {

@@ -131,7 +131,9 @@ func (ins installer) rollBack(ctx context.Context, r *rollbackFlags) error {
 	if err != nil || r.dry {
 		return err
 	}
-	if err := r.apply(ctx, c, *o, plan.Revision, imageVersion, ins.reportSteps(r.f, false)); err != nil {
+	report, flush := ins.reportStages(r.f, false)
+	defer flush()
+	if err := r.apply(ctx, c, *o, plan.Revision, imageVersion, report); err != nil {
 		return fmt.Errorf("the rollback has not finished: %w; repeat this command to finish it", err)
 	}
 	if o.Release == "" {

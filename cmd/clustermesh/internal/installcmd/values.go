@@ -70,8 +70,10 @@ clustermesh upgrade --force-conflicts.`,
 			if err != nil {
 				return err
 			}
-			report := installer{&e.Console}.reportSteps(f, false)
-			if err := c.HandOver(cmd.Context(), k.Namespace, h, report); err != nil {
+			report, flush := installer{&e.Console}.reportStages(f, false)
+			err = c.HandOver(cmd.Context(), k.Namespace, h, report)
+			flush()
+			if err != nil {
 				return err
 			}
 			context := cli.ContextArg(k.Context)

@@ -133,7 +133,7 @@ Exit codes:
 		},
 	}
 	e.OutputFlag(cmd, &f)
-	e.VerboseFlag(cmd, "show every check")
+	e.DetailsFlag(cmd, "show every check")
 	kube.add(cmd)
 	manifests.add(cmd)
 	cmd.Flags().BoolVar(&req.Widen, widenFlag, false, "lift the scope and disconnects of earlier connections")
@@ -172,7 +172,7 @@ func (cn connector) showJoin(
 	defer cancel()
 	event := v.event
 	waiting := v.waiting
-	if v.live && cn.Summarize() {
+	if v.f == render.FormatTable && !cn.Detailed() {
 		phases := &phaseView{connectView: v}
 		defer phases.clearProgress()
 		event = phases.event

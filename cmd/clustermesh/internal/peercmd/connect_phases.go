@@ -8,7 +8,7 @@ import (
 	"causeway/observe/api"
 )
 
-// phaseView shows a connect on a terminal, one line per phase and peer. Failed
+// phaseView shows a connect with one line per phase and peer. Failed
 // checks, notices and the rollback are still shown in full.
 type phaseView struct {
 	*connectView
@@ -76,8 +76,12 @@ func (v *phaseView) printPhase() {
 	v.p.Printf("%s  %s  %s\n", v.elapsed(v.last.At), render.Pad(v.stage, render.CheckWidth), v.text(text))
 }
 
-// waiting prints a progress line, which the next output overwrites.
+// waiting prints a progress line on a terminal, which the next output overwrites.
 func (v *phaseView) waiting(since time.Duration) {
+	if !v.live {
+		return
+	}
+
 	v.clearProgress()
 	v.p.Printf("%s", v.waitingText(since))
 	v.progress = true

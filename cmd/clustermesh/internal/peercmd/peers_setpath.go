@@ -79,7 +79,7 @@ Exit codes:
 		},
 	}
 	e.OutputFlag(cmd, &f)
-	e.VerboseFlag(cmd, "show every check")
+	e.DetailsFlag(cmd, "show every check")
 	cmd.Flags().BoolVar(&req.AllowNodeAddressChange, "allow-node-address-change", false,
 		"allow a move to or from the direct path, which ends connections that use a node's own address")
 	return cmd
@@ -90,7 +90,7 @@ func (cn connector) setPath(ctx context.Context, c *api.Client, peer string, req
 	v := &connectView{p: cn.Printer(), out: cn.Out, f: f, live: cn.Terminal && f == render.FormatTable}
 	event := v.event
 	waiting := v.waiting
-	if v.live && cn.Summarize() {
+	if v.f == render.FormatTable && !cn.Detailed() {
 		phases := &phaseView{connectView: v}
 		defer phases.clearProgress()
 		event = phases.event

@@ -63,6 +63,8 @@ func (u Uninstaller) CleanRelease(
 			return (&nodeCleaner{api: u.api, report: report}).removeTaints(ctx)
 		}
 
+		u.WarnOfPeers(ctx, o, report)
+
 		// The nodes come first, since no pod starts until they are clean.
 		o.Image = image
 		err = u.CleanNodes(ctx, *o, false, report)

@@ -44,7 +44,7 @@ metadata:
   labels: {{- include "causeway.labels" "controller" | nindent 4 }}
   annotations: {{- include "causeway.hook" $events | nindent 4 }}
 rules:
-- {apiGroups: [""], resources: [configmaps], resourceNames: [causeway-install], verbs: [get]}
+- {apiGroups: [""], resources: [configmaps], resourceNames: [causeway-install, causeway-etcd-state], verbs: [get]}
 - {apiGroups: [""], resources: [resourcequotas], resourceNames: [causeway-priorities], verbs: [get]}
 - {apiGroups: [apps], resources: [daemonsets], resourceNames: [causeway-agent], verbs: [get]}
 - apiGroups: [apps]
