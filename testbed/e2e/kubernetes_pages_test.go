@@ -34,6 +34,7 @@ const examples = `
 // dryKubectl turns mutating commands into server-side dry runs.
 const dryKubectl = `kubectl() {
 	case " $* " in
+	*" wait service"*) set -- "$@" --help ;; # TestKubernetesServiceConditions has Services for it.
 	*" get "* | *" describe "* | *" logs "* | *" edit "* | *" diff "* | *" wait "* | *" --help "*) ;;
 	*" port-forward "* | *" create token "*) set -- "$@" --help ;; # They have no dry run.
 	*) set -- "$@" --dry-run=server ;;

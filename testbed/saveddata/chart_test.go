@@ -20,6 +20,17 @@ const chartDir = "../../deploy/helm/causeway"
 // saved YAML, and must match in at least one example. Empty the list when the next
 // release is saved.
 var intendedChanges = []struct{ why, old, now string }{
+	{why: "a node's cluster is node_cluster", old: "max by (cluster)", now: "max by (node_cluster)"},
+	{why: "so it is in a summary", old: "agents in cluster {{ $labels.cluster", now: "agents in cluster {{ $labels.node_cluster"},
+	{
+		why: "and for unreachable nodes",
+		old: "live nodes of cluster\n          {{ $labels.cluster", now: "live nodes of cluster\n          {{ $labels.node_cluster",
+	},
+	{why: "an etcd's cluster is store_cluster", old: "etcd of cluster {{ $labels.cluster", now: "etcd of cluster {{ $labels.store_cluster"},
+	{why: "a peer is peer_cluster", old: "$labels.cluster", now: "$labels.peer_cluster"},
+	{why: "sums keep the external label cluster", old: "sum by (", now: "sum by (cluster, "},
+	{why: "maxima keep it too", old: "max by (", now: "max by (cluster, "},
+	{why: "and so does a count", old: "count(causeway_", now: "count by (cluster) (causeway_"},
 	{why: "the value masqueradePeers is gone", old: `"masqueradePeers":true,`},
 	{why: "agents have no setting masqueradePods", old: "\n    peering:\n      masqueradePods: true"},
 	{
