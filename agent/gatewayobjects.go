@@ -3,10 +3,12 @@ package agent
 import (
 	"context"
 	"log/slog"
+	"net/http"
 	"path/filepath"
 	"slices"
 	"time"
 
+	"causeway/agent/internal/gateway/expiry"
 	gatewayobjects "causeway/agent/internal/gateway/objects"
 	gatewaypath "causeway/agent/internal/gateway/path"
 	gatewayrows "causeway/agent/internal/gateway/rows"
@@ -94,6 +96,7 @@ type gatewayAPIPart struct {
 	gatewayPath    *gatewaypath.Path
 	policies       *policies.Policies
 	gatewayOutage  func() string
+	certificates   *expiry.Inventory
 }
 
 func (p *gatewayAPIPart) Start(_ context.Context, r *runner) error {
@@ -102,10 +105,10 @@ func (p *gatewayAPIPart) Start(_ context.Context, r *runner) error {
 		Tables: p.tables, Listed: p.gatewayRows.Usable, Announcements: p.gatewayPath.Announcements,
 		Problems: objects.Problems, Leaf: p.gatewayRows.Certificates().Leaf, Outage: p.gatewayOutage,
 		ExplainPolicy: p.policies.Explain, ExplainClient: p.policies.ExplainGatewayClient,
-		Self: identity.NodeName{Cluster: p.cfg.Cluster.Name, Node: p.cfg.Node.Name},
+		Self: identity.NodeName{Cluster: p.cfg.Cluster.Name, Node: p.cfg.Node.Name}, Certificates: p.certificates.List,
 	}
 
-	r.api.AddRoutes(objects.Handle)
+	r.api.AddRoutes(func(mux *http.ServeMux) { objects.Handle(mux, p.certificates.List) })
 	r.api.AddRoutes(view.Handle)
 	r.api.AddToBundle(func(ctx context.Context, b *sections.Bundle) {
 		ctx, cancel := context.WithTimeout(ctx, bundleEtcdTimeout)

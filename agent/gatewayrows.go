@@ -5,8 +5,10 @@ import (
 	"log/slog"
 	"path/filepath"
 
+	"causeway/agent/internal/gateway/expiry"
 	gatewayobjects "causeway/agent/internal/gateway/objects"
 	gatewayrows "causeway/agent/internal/gateway/rows"
+	"causeway/agent/internal/sections"
 	"causeway/clustermesh/table"
 	"causeway/internal/problem"
 	"causeway/kvstore"
@@ -24,7 +26,8 @@ type gatewayRowsPart struct {
 	lastKnown      *lastKnownPart
 	gatewayObjects *gatewayobjects.Objects
 
-	rows *gatewayrows.Rows
+	rows         *gatewayrows.Rows
+	certificates *expiry.Inventory
 }
 
 func (p *gatewayRowsPart) Start(_ context.Context, r *runner) error {
@@ -39,10 +42,19 @@ func (p *gatewayRowsPart) Start(_ context.Context, r *runner) error {
 	p.rows = gatewayrows.New(cfg)
 	r.Go(p.rows.Run, p.rows.Keep)
 
+	p.certificates = &expiry.Inventory{Tables: p.tables, Secrets: p.rows.Certificates(), Listed: p.rows.Usable}
+	r.problems.Register(p.certificates.Problems)
+	r.api.AddReadings(func(readings *sections.Readings) error {
+		readings.GatewayCertificates, _ = p.certificates.List()
+		return nil
+	})
+
 	if p.cfg.Kubernetes.Enabled() {
-		var fromController notices.Reader
-		r.problems.Register(fromController.Problems)
-		r.Go(infallible(func(ctx context.Context) { fromController.Run(ctx, p.store) }))
+		for _, topic := range []notices.Topic{notices.GatewayObjects, notices.Peerings} {
+			fromController := &notices.Reader{Topic: topic}
+			r.problems.Register(fromController.Problems)
+			r.Go(infallible(func(ctx context.Context) { fromController.Run(ctx, p.store) }))
+		}
 	}
 	return p.rows.Restore()
 }

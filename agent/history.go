@@ -3,10 +3,10 @@ package agent
 import (
 	"context"
 	"log/slog"
-	"maps"
 	"path/filepath"
 	"time"
 
+	"causeway/agent/internal/gateway/expiry"
 	"causeway/agent/internal/history"
 	"causeway/agent/internal/peers"
 	"causeway/agent/internal/proxy"
@@ -17,6 +17,7 @@ import (
 	"causeway/identity"
 	"causeway/k8s/servicerow"
 	"causeway/k8s/watch"
+	"causeway/kvstore"
 	"causeway/lb"
 	"causeway/observe/api"
 )
@@ -24,12 +25,14 @@ import (
 // historyPart holds what has changed in the mesh, and tells Kubernetes about failovers.
 type historyPart struct {
 	noClose
-	cfg        Config
-	log        *slog.Logger
-	clock      wallclock.Clock
-	tables     *table.Tables
-	balancer   *services.Deriver
-	kubernetes *watch.Source
+	cfg          Config
+	log          *slog.Logger
+	clock        wallclock.Clock
+	tables       *table.Tables
+	balancer     *services.Deriver
+	kubernetes   *watch.Source
+	store        kvstore.Store
+	certificates *expiry.Inventory
 
 	recorder *history.Recorder
 }
@@ -38,6 +41,7 @@ func (p *historyPart) Start(_ context.Context, r *runner) error {
 	cfg := history.Config{
 		Tables: p.tables, Self: identity.NodeName{Cluster: p.cfg.Cluster.Name, Node: p.cfg.Node.Name},
 		File: filepath.Join(p.cfg.StateDir, "history.json"), View: p.balancer.View, Now: p.clock.Now, Log: p.log,
+		Etcd: p.store.Status, Certificates: p.certificates.List,
 	}
 	if p.kubernetes != nil {
 		cfg.Announce = p.announce
@@ -98,7 +102,7 @@ type recordingPart struct {
 
 func (p *recordingPart) Start(_ context.Context, r *runner) error {
 	view := p.proxyView
-	proxies := history.Proxies{Shares: proxiedPorts(view), Failing: func() bool { return len(view.Failovers()) > 0 }}
+	proxies := history.Proxies{Report: view.Report, Failing: func() bool { return len(view.Failovers()) > 0 }}
 
 	r.Go(func(ctx context.Context) error {
 		if !p.channels.AwaitUsable(ctx, time.Now()) {
@@ -107,18 +111,4 @@ func (p *recordingPart) Start(_ context.Context, r *runner) error {
 		return p.history.Run(ctx, proxies)
 	})
 	return nil
-}
-
-// proxiedPorts returns a function that asks the pods' proxy and the gateway's for their shares.
-func proxiedPorts(proxies *proxy.View) func() map[lb.PortKey]*api.Serving {
-	return func() map[lb.PortKey]*api.Serving {
-		all := map[lb.PortKey]*api.Serving{}
-		maps.Copy(all, proxies.Shares(true))
-		for port, serving := range proxies.Shares(false) {
-			if all[port] == nil || serving.Diverted() || len(serving.Failing) > 0 {
-				all[port] = serving
-			}
-		}
-		return all
-	}
 }

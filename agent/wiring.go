@@ -126,6 +126,7 @@ func wire(r *runner, cfg Config, log *slog.Logger, clock wallclock.Clock, tables
 	// Restore the history of events, buffer flow records, and export them.
 	history := start(r, &historyPart{
 		cfg: cfg, log: log, clock: clock, tables: tables, balancer: services.balancer, kubernetes: kubernetes.source,
+		store: etcd.client, certificates: gatewayRows.certificates,
 	})
 	flows := start(r, &flowsPart{
 		cfg: cfg, tables: tables, channels: stores.channels, node: node.info, claims: node.claims,
@@ -255,6 +256,7 @@ func wire(r *runner, cfg Config, log *slog.Logger, clock wallclock.Clock, tables
 	start(r, &gatewayAPIPart{
 		cfg: cfg, tables: tables, gatewayObjects: gatewayObjects.objects, gatewayRows: gatewayRows.rows,
 		gatewayPath: gatewayPath.path, policies: policies.enforcer, gatewayOutage: gatewayProxy.outage,
+		certificates: gatewayRows.certificates,
 	})
 	l7Proxy := start(r, &l7ProxyPart{
 		cfg: cfg, log: log, tables: tables, proxyGroup: companions.proxy, bpf: datapath.bpf, node: node.info,

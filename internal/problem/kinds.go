@@ -81,6 +81,11 @@ const (
 	// UnknownField is a Gateway API object that is not fully served, because it
 	// has a field that this version does not know.
 	UnknownField = "unknown-field"
+	// GatewayCertificate is a certificate or CA of a gateway or route that is not valid, or
+	// is about to expire.
+	GatewayCertificate = "gateway-certificate"
+	// PeeringFrozen is a Peering whose edits are not applied to its connection.
+	PeeringFrozen = "peering-frozen"
 
 	// The following are the [Limitations].
 
@@ -216,6 +221,10 @@ var kinds = map[string]Kind{
 		Title: "A gateway is not served", Command: "gateway list",
 		Advice: "Check its address and the controller.",
 	},
+	GatewayCertificate: {
+		Title: "A gateway's certificate expires or is not valid", Command: "gateway list",
+		Advice: "Renew it.",
+	},
 	GlobalDNS: {
 		Title: "Global DNS is impaired", Command: "global-dns list",
 		Advice: "Check the names and the delegation.",
@@ -295,6 +304,10 @@ var kinds = map[string]Kind{
 	Peer: {
 		Title: "A peer is disconnected", Command: "troubleshoot", OfMesh: true,
 		Advice: "Find the first layer that fails.",
+	},
+	PeeringFrozen: {
+		Title: "Edits of a Peering are not applied", Command: "status", OfMesh: true,
+		Advice: "Remove the unknown field, or upgrade Causeway.",
 	},
 	PodNetwork: {
 		Title: "A pod is not in the mesh", Command: "endpoint list",

@@ -51,7 +51,7 @@ func (c *controller) lead(ctx context.Context, term *publish.Term) error {
 	addresses := newAddresses(c.Pool)
 	advertiser := newAdvertiser(c.Holder.Namespace)
 	writing.Go(func() { advertiser.run(ctx, c.store, c.Log) })
-	noticed := notices.NewWriter()
+	noticed := notices.NewWriter(notices.GatewayObjects)
 	writing.Go(func() { noticed.Run(ctx, c.store, c.Log) })
 	bundle := c.api.BundleVersion()
 	cfg := c.Translation

@@ -14,6 +14,7 @@ import (
 	"causeway/internal/wait"
 	"causeway/k8s/internal/peerings"
 	"causeway/kvstore"
+	"causeway/lb/routing/notices"
 	"causeway/lb/routing/publish"
 )
 
@@ -96,6 +97,8 @@ func (c *controller) markUnchecked(ctx context.Context, client *peerings.Client,
 func (c *controller) leadPeerings(ctx context.Context, client *peerings.Client, held *kvstore.Held) {
 	ctx, cancel := context.WithCancel(ctx)
 	var rounds sync.WaitGroup
+	noticed := notices.NewWriter(notices.Peerings)
+	rounds.Go(func() { noticed.Run(ctx, c.store, c.Log) })
 	rounds.Go(func() {
 		reconciler := peering.NewReconciler(c.holder.Peering)
 		for empty := 0; ctx.Err() == nil; wait.Sleep(ctx, peeringsInterval) {
@@ -105,6 +108,7 @@ func (c *controller) leadPeerings(ctx context.Context, client *peerings.Client, 
 			}
 			if empty < emptyRounds || empty%emptyRounds == 0 {
 				c.reconcilePeerings(ctx, client, reconciler)
+				noticed.Set(client.Frozen())
 			}
 		}
 	})

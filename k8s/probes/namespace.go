@@ -2,7 +2,6 @@ package probes
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"slices"
@@ -13,10 +12,11 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
+
+	"causeway/observe/diagnose/connectivity"
 )
 
 const (
-	namespacePrefix = "causeway-test-"
 	// labelRun holds the namespace's own name, so a copy under another name is
 	// not mistaken for a run's.
 	labelRun = "causeway.io/connectivity-test"
@@ -31,11 +31,8 @@ const (
 	abandonedAfter = 20 * time.Second
 )
 
-// NewNamespace returns a name for a run's namespace.
-func NewNamespace() string { return namespacePrefix + strings.ToLower(rand.Text()[:8]) }
-
 func isRun(ns corev1.Namespace) bool {
-	return strings.HasPrefix(ns.Name, namespacePrefix) && ns.Labels[labelRun] == ns.Name
+	return strings.HasPrefix(ns.Name, connectivity.NamespacePrefix) && ns.Labels[labelRun] == ns.Name
 }
 
 func isKept(ns corev1.Namespace) bool { return ns.Annotations[annotationKeep] == "true" }

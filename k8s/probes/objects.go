@@ -128,7 +128,7 @@ func policy(peers []string) *networkingv1.NetworkPolicy {
 		},
 	}}}
 	return &networkingv1.NetworkPolicy{
-		Name: "probe",
+		Name: connectivity.PolicyName,
 		Spec: networkingv1.NetworkPolicySpec{
 			PolicyTypes: []networkingv1.PolicyType{networkingv1.PolicyTypeIngress, networkingv1.PolicyTypeEgress},
 			Ingress: []networkingv1.NetworkPolicyIngressRule{

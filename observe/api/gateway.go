@@ -39,6 +39,8 @@ type GatewayList struct {
 	ServiceRoutes []ServiceRoute `json:"serviceRoutes,omitempty"`
 	// Filters lists the listeners and Service ports that have filters of their own.
 	Filters []ScopeFilters `json:"filters,omitempty"`
+	// Certificates lists all that the gateways and routes depend on, including CAs.
+	Certificates []UsedCertificate `json:"certificates,omitempty"`
 	// Problems lists the applied objects whose status is not OK. It is empty on
 	// Kubernetes, where the objects have their statuses.
 	Problems []GatewayObject `json:"problems,omitempty"`

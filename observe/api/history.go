@@ -33,10 +33,20 @@ const (
 	EventServiceDown EventKind = "service-down"
 	// EventRecovered ends a failover or an outage.
 	EventRecovered EventKind = "recovered"
+	// EventUnknown means that a proxy's finding has had neither a confirmation nor successes
+	// that end it. It is dated from the last requests that the finding was based on.
+	EventUnknown EventKind = "unknown"
 	// EventMoved is any other change of a Service's clusters, for example by a drain.
 	EventMoved EventKind = "moved"
 	// EventFlapping replaces the events of a subject that keeps changing, until it settles.
 	EventFlapping EventKind = "flapping"
+	// EventEtcdLost and EventEtcdReturned concern the cluster's own etcd.
+	EventEtcdLost     EventKind = "etcd-lost"
+	EventEtcdReturned EventKind = "etcd-returned"
+	// These follow [GatewayCertificate.StateAt].
+	EventCertificateExpiring EventKind = "certificate-expiring"
+	EventCertificateExpired  EventKind = "certificate-expired"
+	EventCertificateRenewed  EventKind = "certificate-renewed"
 )
 
 // Event is a change in the mesh, as one cluster saw it.
@@ -47,13 +57,17 @@ type Event struct {
 	// Cluster is the one that saw it. For a Service, it is the clients' cluster.
 	Cluster string `json:"cluster"`
 
-	// At most one of Peer, Node and Service is set. Without any, the subject is Cluster.
+	// At most one of Peer, Node, Service and Certificate is set. Without any, the subject
+	// is Cluster.
 	Peer string `json:"peer,omitempty"`
 	Node string `json:"node,omitempty"`
 	// Service is NAMESPACE/NAME, as in GlobalService.
 	Service string `json:"service,omitempty"`
 	// Import is the name of the ServiceImport, if Service is derived from one.
 	Import string `json:"import,omitempty"`
+	// Certificate is a [UsedCertificate.Title], and Expires the end of its validity.
+	Certificate string    `json:"certificate,omitempty"`
+	Expires     time.Time `json:"expires,omitzero"`
 
 	// To lists the clusters that get a Service's new connections, or an upgrade's versions.
 	To []string `json:"to,omitempty"`
@@ -77,7 +91,17 @@ type Event struct {
 // Trouble reports whether the event begins or continues an outage.
 func (e Event) Trouble() bool {
 	switch e.Kind {
-	case EventPeerLost, EventNodeLost, EventFailover, EventServiceDown, EventFlapping:
+	case EventPeerLost, EventNodeLost, EventFailover, EventServiceDown, EventFlapping, EventEtcdLost,
+		EventCertificateExpiring, EventCertificateExpired:
+		return true
+	}
+	return false
+}
+
+// Warns reports whether the event is a reason for concern, although clients may not fail.
+func (e Event) Warns() bool {
+	switch e.Kind {
+	case EventFailover, EventFlapping, EventUnknown, EventCertificateExpiring:
 		return true
 	}
 	return false

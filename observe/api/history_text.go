@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// Subject returns what the event is about: a Service, a node or a cluster.
+// Subject returns what the event is about: a Service, a certificate, a node or a cluster.
 func (e Event) Subject() string {
 	switch {
 	case e.Import != "":
@@ -15,7 +15,7 @@ func (e Event) Subject() string {
 	case e.Node != "":
 		return e.Cluster + "/" + e.Node
 	}
-	return cmp.Or(e.Service, e.Peer, e.Cluster)
+	return cmp.Or(e.Service, e.Certificate, e.Peer, e.Cluster)
 }
 
 // Describe returns the event as one sentence that starts with its subject. The CLI, the
@@ -73,6 +73,18 @@ func (e Event) predicate() string {
 		return "is down"
 	case EventRecovered:
 		return "is served by " + to + " again"
+	case EventUnknown:
+		return "is in an unknown state"
+	case EventEtcdLost:
+		return "cannot reach its etcd"
+	case EventEtcdReturned:
+		return "reaches its etcd again"
+	case EventCertificateExpiring:
+		return "expires at " + e.Expires.UTC().Format(time.RFC3339)
+	case EventCertificateExpired:
+		return "expired at " + e.Expires.UTC().Format(time.RFC3339)
+	case EventCertificateRenewed:
+		return "was renewed"
 	case EventMoved:
 		return "moved to " + to
 	case EventFlapping:

@@ -40,11 +40,16 @@ type Serving struct {
 	Shares map[string]float64 `json:"shares,omitempty"`
 	// Reason is a short phrase, such as "local affinity".
 	Reason string `json:"reason"`
-	// Code is [lb.CodeFailover], [lb.CodeSpillover], [lb.CodeFailOpen] or empty.
+	// Code is [lb.CodeFailover], [lb.CodeSpillover], [lb.CodeFailOpen], [CodeUnknown]
+	// or empty.
 	Code string `json:"code,omitempty"`
 	// Failing lists the clusters that fail most of the requests from the node's proxy.
 	Failing []string `json:"failing,omitempty"`
 }
+
+// CodeUnknown means that the node's proxy has not responded, so that the shares are only those
+// that it would use if no request failed.
+const CodeUnknown = "unknown"
 
 // Percent returns a cluster's share, such as "14%", or "" if it is unknown.
 func (s *Serving) Percent(cluster string) string {

@@ -48,7 +48,11 @@ func AddShares(s *api.Service, proxied func(lb.PortKey) *api.Serving) {
 		if !f.Proxied() || f.Serving.Code == lb.CodeFailOpen {
 			continue
 		}
-		if report := proxied(f.ServicePort); report != nil {
+		switch report := proxied(f.ServicePort); {
+		case report == nil:
+		case report.Code == api.CodeUnknown:
+			f.Serving = newServing(s, f.Serving.Shares, "unknown: the proxy does not respond", api.CodeUnknown)
+		default:
 			f.Serving = reportedServing(s, report)
 		}
 	}

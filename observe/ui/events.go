@@ -213,12 +213,15 @@ func (m *mesh) eventRow(e api.Event) eventRow {
 
 func eventTone(e api.Event) tone {
 	switch e.Kind {
-	case api.EventFailover, api.EventFlapping:
-		return warn
-	case api.EventPeerReturned, api.EventNodeReturned, api.EventRecovered:
+	case api.EventPeerReturned, api.EventNodeReturned, api.EventRecovered, api.EventEtcdReturned,
+		api.EventCertificateRenewed:
 		return good
 	}
-	if e.Trouble() {
+
+	switch {
+	case e.Warns():
+		return warn
+	case e.Trouble():
 		return bad
 	}
 	return info

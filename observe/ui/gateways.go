@@ -22,9 +22,6 @@ const (
 	// maxRoutes is per gateway, and maxCertificates per listener.
 	maxRoutes       = 100
 	maxCertificates = 5
-	// A certificate expires soon if less than renewalTime and less than a fifth of
-	// its lifetime remain. ACME clients renew when a third remains.
-	renewalTime = 14 * 24 * time.Hour
 )
 
 type gatewaysView struct {
@@ -344,14 +341,14 @@ func certificateRowOf(c api.GatewayCertificate, now time.Time) certificateRow {
 	}
 	left := c.NotAfter.Sub(now)
 	row.State, row.Until = "expires in "+period(left), c.NotAfter.UTC().Format("2006-01-02 15:04 MST")
-	switch {
-	case left < 0:
+	switch c.StateAt(now) {
+	case api.CertificateExpired:
 		row.State = "expired " + period(-left) + " ago"
 		row.Tone = bad
-	case now.Before(c.NotBefore):
+	case api.CertificateNotYetValid:
 		row.State = "not valid for another " + period(c.NotBefore.Sub(now))
 		row.Tone = bad
-	case left < min(renewalTime, c.NotAfter.Sub(c.NotBefore)/5):
+	case api.CertificateExpiring:
 		row.Tone = warn
 	}
 	return row

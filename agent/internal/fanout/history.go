@@ -100,16 +100,22 @@ func (m *Mesh) eventsOfNode(ctx context.Context, n Node, req request) (history.N
 	t := history.NodeEvents{Node: n.Name}
 	err := m.nodeQuery(n)(ctx, req, func(msg message) error {
 		switch {
-		case len(t.Events) > history.MaxEvents:
+		case len(t.Events) > history.MaxEvents, len(t.Open) > history.MaxEvents:
 			return errExcessData
 		case msg.Change != nil:
 			t.Events = append(t.Events, *msg.Change)
+		case msg.Open != nil:
+			t.Open = append(t.Open, *msg.Open)
 		case len(msg.Nodes) == 1:
 			t.Complete = msg.Nodes[0].Complete
 		}
 		return nil
 	})
-	return t, err
+	if err != nil {
+		// The oldest events come first, so a part would end with a trouble that may be over.
+		return history.NodeEvents{Node: n.Name, Silent: true}, err
+	}
+	return t, nil
 }
 
 // peerHistory returns what a peer tells this cluster of its events.
@@ -144,6 +150,7 @@ func (m *Mesh) peerHistory(ctx context.Context, p records.Peer, period time.Dura
 		return nil
 	}, ask)
 	if err != nil {
+		h.Events = nil // As with a node, a part would mislead.
 		return missing(err)
 	}
 	return h
@@ -151,11 +158,12 @@ func (m *Mesh) peerHistory(ctx context.Context, p records.Peer, period time.Dura
 
 // respondWithHistory gives a peer this cluster's events, or another node this node's.
 func (m *Mesh) respondWithHistory(ctx context.Context, peer string, req request, yield func(message) error) error {
-	var events []api.Event
+	var events, open []api.Event
 	var states []flow.NodeState
 	if peer == "" {
 		own := m.ownEvents(req.Window)
 		events = slices.DeleteFunc(own.Events, func(e api.Event) bool { return req.OnlyProxy && !e.ByProxy })
+		open = own.Open
 		if !req.OnlyProxy {
 			states = []flow.NodeState{{Node: m.cfg.Self.String(), Complete: own.Complete}}
 		}
@@ -174,6 +182,11 @@ func (m *Mesh) respondWithHistory(ctx context.Context, peer string, req request,
 	}
 	for i := range events {
 		if err := yield(message{Change: &events[i]}); err != nil {
+			return err
+		}
+	}
+	for i := range open {
+		if err := yield(message{Open: &open[i]}); err != nil {
 			return err
 		}
 	}

@@ -41,6 +41,7 @@ func (v historyView) events(all []api.Event) (seen []api.Event) {
 		name := lb.ParseName(e.Service)
 		switch {
 		case e.Peer != "" && !slices.Contains(v.known, e.Peer):
+		case e.Certificate != "": // Gateways and Secrets are not shared with peers.
 		case e.Service == "":
 			seen = append(seen, e)
 		case v.exposed.shows(name.Namespace):
@@ -93,6 +94,7 @@ func acceptFromPeer(h *api.History, peer string, msg message) {
 		e.Cluster, e.At, e.Reason = peer, e.At.UTC(), text(e.Reason, maxName)
 		e.Lasted = min(max(e.Lasted, 0), maxLasted)
 		e.Message = ""
+		e.Certificate = ""
 		h.Events = append(h.Events, *e)
 	}
 }

@@ -65,6 +65,8 @@ type message struct {
 	Uncounted uint64 `json:"uncounted,omitempty"`
 	// Change is an event of the history.
 	Change *api.Event `json:"change,omitempty"`
+	// Open is a Service's trouble that a node's proxy still sees.
+	Open *api.Event `json:"open,omitempty"`
 }
 
 func stateMessage(state flow.NodeState) message {

@@ -1,9 +1,14 @@
 // Package history remembers what has changed in the mesh, as this node saw it: peers and
-// nodes that were lost, drains, upgrades, and Services that moved between clusters.
+// nodes that were lost, outages of etcd, drains, upgrades, certificates that expire, and
+// Services that moved between clusters.
 //
 // A [Recorder] derives the condition of each such subject from the tables (services.go,
-// mesh.go). A tracker turns conditions into events, and damps those that flap (tracker.go).
-// Each node has its own journal, and a reader merges those of several nodes (merge.go).
+// mesh.go, certificates.go) and from the proxies' reports (proxies.go, finding.go). A tracker
+// turns conditions into events, and damps those that flap (tracker.go). Each node has its own
+// journal, and a reader merges those of several nodes (merge.go, overlaps.go).
+//
+// Silence is no evidence: a missing answer never ends a trouble, and an old one never
+// continues it.
 //
 // It is best-effort. It must not write rows, and nothing that carries traffic depends on it.
 package history
@@ -12,6 +17,7 @@ import (
 	"cmp"
 	"context"
 	"log/slog"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -21,6 +27,7 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/identity"
 	"causeway/internal/wait"
+	"causeway/kvstore"
 	"causeway/lb"
 	"causeway/observe/api"
 )
@@ -31,6 +38,8 @@ const (
 	passInterval = 500 * time.Millisecond
 	// recheckInterval is how often Services in trouble are examined without a change.
 	recheckInterval = time.Minute
+	// etcdInterval is the longest time between two passes. A shorter outage is no event.
+	etcdInterval = settleTime
 )
 
 // Config configures a [Recorder].
@@ -40,19 +49,15 @@ type Config struct {
 	// File keeps the history across restarts.
 	File string
 	View func(statedb.ReadTxn, lb.Name) lb.ServiceView
+	// Etcd returns the state of the connection to the cluster's own etcd.
+	Etcd func() kvstore.Status
+	// Certificates returns those of the gateways, or false while the agent does not know them.
+	Certificates func() ([]api.UsedCertificate, bool)
 	// Announce receives the events of Services that this node is to tell Kubernetes about.
 	// It may be nil.
 	Announce func(api.Event)
 	Now      func() time.Time
 	Log      *slog.Logger
-}
-
-// Proxies reports on the node's proxies.
-type Proxies struct {
-	// Shares returns how they divide each port's requests.
-	Shares func() map[lb.PortKey]*api.Serving
-	// Failing reports cheaply whether one finds a cluster failing its requests.
-	Failing func() bool
 }
 
 // Recorder keeps a node's history. It is safe for concurrent use.
@@ -67,17 +72,24 @@ type Recorder struct {
 	meshDirty bool
 	// lostPeers has the peers that this node cannot reach through the tunnel.
 	lostPeers map[string]bool
-	// proxied has the clusters that a proxy uses for each Service that it has failed over.
-	proxied map[lb.Name][]string
+	// findings has what the proxies have found failing, and answers their last reports, by
+	// whether it is the gateway's. unanswered is set if one has failed the last poll.
+	findings   map[lb.Name]*finding
+	answers    map[bool]answer
+	unanswered bool
+	// deferred has the Services that await evidence, and are examined in every pass.
+	deferred map[lb.Name]struct{}
 	// told has the Services whose current trouble this node has announced.
-	told                      map[string]bool
-	passed, polled, rechecked time.Time
+	told                                            map[string]bool
+	started, passed, polled, rechecked, inventoried time.Time
 
 	mu      sync.Mutex
 	tracker *tracker
 	journal journal
 	// failovers counts those that began since the agent started.
 	failovers uint64
+	// open is [NodeEvents.Open].
+	open []api.Event
 }
 
 // New returns a Recorder that has the previous agent's events. Call Run to start it.
@@ -85,6 +97,7 @@ func New(cfg Config) *Recorder {
 	r := &Recorder{
 		cfg: cfg, unsaved: make(chan struct{}, 1), told: map[string]bool{},
 		dirty: map[lb.Name]struct{}{}, tracker: newTracker(),
+		findings: map[lb.Name]*finding{}, answers: map[bool]answer{}, deferred: map[lb.Name]struct{}{},
 	}
 	r.follower.started = make(chan struct{})
 	r.load()
@@ -95,6 +108,10 @@ func New(cfg Config) *Recorder {
 // what is still missing counts as lost.
 func (r *Recorder) Run(ctx context.Context, proxies Proxies) error {
 	r.proxies = proxies
+	r.started = time.Now()
+	for _, f := range r.findings {
+		f.confirmed = r.cfg.Now() // The proxies get the usual time to answer.
+	}
 
 	var saver sync.WaitGroup
 	defer saver.Wait()
@@ -133,12 +150,12 @@ func (r *Recorder) step(read statedb.ReadTxn) time.Time {
 	r.passed = time.Now()
 
 	proxies := r.cfg.Tables.Routes.NumObjects(read)+r.cfg.Tables.RoutedPorts.NumObjects(read) > 0
-	if (proxies || len(r.proxied) > 0) && r.proxiesDue() {
+	if (proxies || len(r.findings) > 0) && r.proxiesDue() {
 		r.polled = time.Now()
 		r.pollProxies()
 	}
 
-	changes, examined, busy := r.pass(read, r.cfg.Now())
+	changes, examined, busy := r.pass(read, r.certificatesDue(), r.cfg.Now())
 	r.follower.passed(examined, busy)
 	for _, c := range changes {
 		r.cfg.Log.Info("event: " + c.Describe())
@@ -153,11 +170,27 @@ func (r *Recorder) step(read statedb.ReadTxn) time.Time {
 	case proxies:
 		return r.passed.Add(proxyInterval)
 	}
-	return r.passed.Add(recheckInterval)
+	return r.passed.Add(etcdInterval)
+}
+
+// certificatesDue returns the gateways' certificates, or nil if they are not to be examined.
+func (r *Recorder) certificatesDue() *[]api.UsedCertificate {
+	if time.Since(r.inventoried) < certificatesInterval {
+		return nil
+	}
+	r.inventoried = time.Now()
+
+	all, known := r.cfg.Certificates()
+	if !known {
+		return nil
+	}
+	return &all
 }
 
 // pass examines what has changed. busy is true while a subject has yet to settle.
-func (r *Recorder) pass(read statedb.ReadTxn, now time.Time) (changes []change, examined []lb.Name, busy bool) {
+func (r *Recorder) pass(
+	read statedb.ReadTxn, certificates *[]api.UsedCertificate, now time.Time,
+) (changes []change, examined []lb.Name, busy bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
@@ -171,9 +204,16 @@ func (r *Recorder) pass(read statedb.ReadTxn, now time.Time) (changes []change, 
 		}
 	}
 
+	r.observeEtcd(now)
 	if r.meshDirty {
 		r.observeMesh(read, now)
 	}
+	if certificates != nil {
+		r.observeCertificates(*certificates, now)
+	}
+
+	maps.Copy(r.dirty, r.deferred)
+	clear(r.deferred)
 	for name := range r.dirty {
 		r.observeService(read, name, now)
 	}
@@ -192,7 +232,23 @@ func (r *Recorder) pass(read statedb.ReadTxn, now time.Time) (changes []change, 
 	if modified {
 		wait.Notify(r.unsaved)
 	}
-	return changes, examined, len(r.tracker.unsettled) > 0
+	r.open = r.openTroubles()
+	return changes, examined, len(r.tracker.unsettled)+len(r.deferred) > 0
+}
+
+// openTroubles returns the events with which the proxies' findings would end, if nothing more
+// were heard of them.
+func (r *Recorder) openTroubles() (open []api.Event) {
+	for name, f := range r.findings {
+		s := r.tracker.subjects[key{Service: name.String()}]
+		if s != nil && s.Recorded.ByProxy && s.Recorded.Trouble() && !f.witnessed.IsZero() && len(open) < maxOtherEvents {
+			e := s.unknownSince(f.witnessed)
+			e.Late = false
+			e.Lasted = seconds(f.witnessed.Sub(cmp.Or(s.Began, s.Recorded.At)))
+			open = append(open, e)
+		}
+	}
+	return open
 }
 
 // Services returns the Services that are down, and then those that have failed over. Unlike
@@ -239,5 +295,5 @@ func (r *Recorder) NodeEvents(period time.Duration) NodeEvents {
 	if period > 0 {
 		since = r.cfg.Now().Add(-period)
 	}
-	return NodeEvents{Node: r.cfg.Self.Node, Events: r.journal.since(since), Complete: r.journal.complete}
+	return NodeEvents{Node: r.cfg.Self.Node, Events: r.journal.since(since), Open: r.open, Complete: r.journal.complete}
 }

@@ -8,7 +8,7 @@ import (
 )
 
 // A journal has separate limits, so that the Services that a lost cluster takes with it do
-// not push out the event that explains them.
+// not push out the event that explains them. Certificates count as Services.
 const (
 	maxServiceEvents = 1500
 	maxOtherEvents   = 500
@@ -27,7 +27,7 @@ type journal struct {
 func (j *journal) add(e api.Event) {
 	list := &j.others
 	limit := maxOtherEvents
-	if e.Service != "" {
+	if e.Service != "" || e.Certificate != "" {
 		list = &j.services
 		limit = maxServiceEvents
 	}

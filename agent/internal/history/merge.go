@@ -15,6 +15,11 @@ const sameWithin = 30 * time.Second
 type NodeEvents struct {
 	Node   string
 	Events []api.Event
+	// Open has an event of the kind unknown for each Service that its proxy has in trouble.
+	// It tells for how long that has lasted so far, and is not part of the history.
+	Open []api.Event
+	// Silent means that the node has not answered. The other fields are then empty.
+	Silent bool
 	// Complete is the time since which Events lacks nothing that the node saw. It is zero if
 	// the node was asked only for the events of its proxy.
 	Complete time.Time
@@ -29,10 +34,13 @@ type mergedEvent struct {
 // Merge combines the events of one cluster's nodes, so that each change appears once,
 // at the earliest time. It returns at most MaxEvents, oldest first.
 func Merge(all []NodeEvents, now time.Time) []api.Event {
+	spans := spansOf(all)
 	var reports []mergedEvent
 	for _, t := range all {
 		for _, e := range t.Events {
-			reports = append(reports, mergedEvent{e, []string{t.Node}})
+			if !outlasted(e, t.Node, spans) {
+				reports = append(reports, mergedEvent{e, []string{t.Node}})
+			}
 		}
 	}
 	slices.SortStableFunc(reports, func(a, b mergedEvent) int { return a.event.At.Compare(b.event.At) })
@@ -50,8 +58,20 @@ func Merge(all []NodeEvents, now time.Time) []api.Event {
 		bySubject[k] = append(bySubject[k], report)
 	}
 
+	told := map[*mergedEvent]bool{}
+	complete := !slices.ContainsFunc(all, func(t NodeEvents) bool { return t.Silent })
+	for _, story := range bySubject {
+		for _, s := range tidy(story, complete) {
+			told[s] = true
+		}
+	}
+
 	var kept journal
 	for _, s := range merged {
+		if !told[s] {
+			continue
+		}
+
 		// The others may be about to record a change that has only just settled.
 		if len(s.nodes) == 1 && now.Sub(s.event.At) > 3*settleTime && missedByOthers(all, s) {
 			s.event.OnlyAt = s.nodes[0]
@@ -62,12 +82,14 @@ func Merge(all []NodeEvents, now time.Time) []api.Event {
 }
 
 func keyOf(e api.Event) key {
-	k := key{Peer: e.Peer, Node: e.Node, Service: e.Service}
+	k := key{Peer: e.Peer, Node: e.Node, Service: e.Service, Certificate: e.Certificate}
 	switch e.Kind {
 	case api.EventDrained, api.EventUndrained:
 		k.Aspect = aspectDrain
 	case api.EventUpgrading, api.EventUpgraded:
 		k.Aspect = aspectVersion
+	case api.EventEtcdLost, api.EventEtcdReturned:
+		k.Aspect = aspectEtcd
 	}
 	return k
 }

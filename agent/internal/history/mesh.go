@@ -10,6 +10,7 @@ import (
 	"golang.org/x/mod/semver"
 
 	"causeway/identity"
+	"causeway/kvstore"
 	"causeway/observe/api"
 )
 
@@ -66,9 +67,17 @@ func (r *Recorder) observeMesh(read statedb.ReadTxn, now time.Time) {
 	observe(key{Aspect: aspectVersion}, versionCondition(versions))
 
 	for k := range r.tracker.subjects {
-		if k.Service == "" && !exists[k] {
+		if k.Service == "" && k.Certificate == "" && k.Aspect != aspectEtcd && !exists[k] {
 			r.tracker.forget(k)
 		}
+	}
+}
+
+// observeEtcd examines this node's connection to its cluster's etcd.
+func (r *Recorder) observeEtcd(now time.Time) {
+	if e := etcdCondition(r.cfg.Etcd()); e.Kind != "" {
+		e.Cluster = r.cfg.Self.Cluster
+		r.tracker.observe(key{Aspect: aspectEtcd}, e, now)
 	}
 }
 
@@ -96,6 +105,17 @@ func (p probes) with(l identity.Liveness) probes {
 }
 
 // The conditions below have no Kind if the evidence decides nothing.
+
+func etcdCondition(s kvstore.Status) api.Event {
+	switch {
+	case s.Connected:
+		return api.Event{Kind: api.EventEtcdReturned}
+	case s.LastError != "":
+		// The error is left out, because peers read the event too.
+		return api.Event{Kind: api.EventEtcdLost, At: s.LastContact}
+	}
+	return api.Event{}
+}
 
 func nodeCondition(l identity.Liveness) api.Event {
 	switch l.State {

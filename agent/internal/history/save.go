@@ -7,6 +7,7 @@ import (
 
 	"causeway/agent/internal/statefile"
 	"causeway/internal/wait"
+	"causeway/lb"
 	"causeway/observe/api"
 )
 
@@ -35,7 +36,11 @@ func (r *Recorder) load() {
 	r.journal.complete = r.cfg.Now()
 
 	for _, s := range file.Subjects {
+		s.inherited = true
 		r.tracker.subjects[s.Key] = &s.subject
+		if f := restoredFinding(s.Current); f != nil {
+			r.findings[lb.ParseName(s.Key.Service)] = f
+		}
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 	"causeway/identity"
 	"causeway/lb"
 	"causeway/observe/api"
+	"causeway/observe/diagnose/connectivity"
 )
 
 // forgetAfter is how long a cluster counts as lost to a Service once it has no pods for it,
@@ -40,19 +41,24 @@ type serviceFacts struct {
 	reason string
 	// byProxy means that the proxy avoids a cluster whose pods are ready.
 	byProxy bool
+	// doubted lists those in use that it did avoid, and that nothing has been heard of since.
+	doubted []string
 }
 
 // isGlobal reports whether this cluster's clients of a Service may be served by other clusters.
+// It leaves out those of a connectivity test, which go down whenever it cleans up.
 func (r *Recorder) isGlobal(read statedb.ReadTxn, name lb.Name) bool {
 	t := r.cfg.Tables
 	own, _, declared := t.Services.Get(read, t.Services.ByKey(r.cfg.Self.Cluster+"/"+name.String()))
-	return declared && own.Object.Global && !own.Object.InternalLocal && len(own.Object.Ports) > 0
+	return declared && own.Object.Global && !own.Object.InternalLocal && len(own.Object.Ports) > 0 &&
+		!connectivity.IsNamespace(name.Namespace)
 }
 
 func (r *Recorder) observeService(read statedb.ReadTxn, name lb.Name, now time.Time) {
 	k := key{Service: name.String()}
 	if !r.isGlobal(read, name) {
 		r.tracker.forget(k)
+		delete(r.findings, name)
 		delete(r.told, k.Service)
 		return
 	}
@@ -62,14 +68,79 @@ func (r *Recorder) observeService(read statedb.ReadTxn, name lb.Name, now time.T
 		previous = s.Current
 	}
 	view := r.cfg.View(read, name)
-	e := serviceCondition(r.factsOf(read, name, view, previous), previous, now)
-	if e.Kind == "" {
+	facts := r.factsOf(read, name, view, previous)
+	next := condition{Event: serviceCondition(facts, previous, now)}
+	if r.awaitsEvidence(read, name, next) {
+		r.deferred[name] = struct{}{}
+		return
+	}
+	r.addDoubt(name, &next, previous, facts.doubted)
+	if next.Kind == "" {
 		r.tracker.forget(k)
 		return
 	}
 
-	e.Cluster, e.Service, e.Import = r.cfg.Self.Cluster, k.Service, lb.ImportName(view.Declared)
-	r.tracker.observe(k, e, now)
+	next.Cluster, next.Service, next.Import = r.cfg.Self.Cluster, k.Service, lb.ImportName(view.Declared)
+	r.tracker.observeCondition(k, next, now)
+}
+
+// awaitsEvidence reports whether a new agent has yet to learn if a saved trouble lasts. Until
+// its proxy has reported, and gossip has a verdict, the tables show every cluster as well.
+func (r *Recorder) awaitsEvidence(read statedb.ReadTxn, name lb.Name, next condition) bool {
+	s := r.tracker.subjects[key{Service: name.String()}]
+	if s == nil || !s.inherited {
+		return false
+	}
+	if next.ByProxy {
+		return r.findings[name].inherited()
+	}
+
+	return time.Since(r.started) < maxAge && slices.ContainsFunc(s.Current.Lost, func(l api.LostCluster) bool {
+		return (l.Why == api.LostUnreachable || l.Why == api.LostNodes) && !r.hasVerdict(read, name, l.Cluster)
+	})
+}
+
+// hasVerdict reports whether gossip has judged a cluster, and the nodes of its backends.
+func (r *Recorder) hasVerdict(read statedb.ReadTxn, name lb.Name, cluster string) bool {
+	t := r.cfg.Tables
+	reach, _, ok := t.Reaches.Get(read, t.Reaches.ByKey(cluster))
+	switch {
+	case !ok || reach.Object.State == identity.ReachUnknown:
+		return false
+	case reach.Object.State == identity.Unreachable:
+		return true
+	}
+
+	for target := range t.EachTargetOf(read, name) {
+		if target.Cluster != cluster || target.Node == "" {
+			continue
+		}
+		node := identity.NodeName{Cluster: cluster, Node: target.Node}
+		if _, _, ok := t.Liveness.Get(read, t.Liveness.ByKey(node.String())); !ok {
+			return false
+		}
+	}
+	return true
+}
+
+// addDoubt marks the condition that an outdated finding leaves behind. The doubt lasts until
+// the proxy has news, or the tables do.
+func (r *Recorder) addDoubt(name lb.Name, next *condition, previous condition, doubted []string) {
+	f := r.findings[name]
+	if f == nil || !f.outdated {
+		return
+	}
+
+	continues := len(previous.Doubted) > 0 && previous.sameEvent(next.Event)
+	if len(doubted) == 0 || !(previous.ByProxy || continues) {
+		delete(r.findings, name)
+		return
+	}
+
+	next.Doubted = doubted
+	if !f.witnessed.IsZero() {
+		next.At = slices.MaxFunc([]time.Time{f.witnessed, previous.At}, time.Time.Compare)
+	}
 }
 
 // serviceCondition compares where a Service's traffic goes with where it would go without
@@ -156,7 +227,7 @@ func (r *Recorder) factsOf(read statedb.ReadTxn, name lb.Name, view lb.ServiceVi
 		f.supplies = append(f.supplies, *byCluster[cluster])
 	}
 	f.decide(frontend.Split)
-	f.applyProxy(r.proxied[name])
+	f.applyFinding(r.findings[name])
 	return f
 }
 

@@ -25,12 +25,15 @@ type key struct {
 	Node    string `json:"node,omitempty"`
 	Service string `json:"service,omitempty"`
 	Aspect  string `json:"aspect,omitempty"`
+	// Certificate is as in [api.Event].
+	Certificate string `json:"certificate,omitempty"`
 }
 
 // The aspects of a cluster or node that change independently of its reachability.
 const (
 	aspectDrain   = "drain"
 	aspectVersion = "version"
+	aspectEtcd    = "etcd"
 )
 
 // condition is a subject's state, in the form of the event that leads to it.
@@ -38,6 +41,9 @@ type condition struct {
 	api.Event
 	// Baseline marks a condition that the subject has had since it was first seen.
 	Baseline bool `json:"baseline,omitempty"`
+	// Doubted lists the clusters of an outdated finding. The Event then has only what the
+	// tables show, and the history says that the state is unknown.
+	Doubted []string `json:"doubted,omitempty"`
 }
 
 // normal reports whether a subject that starts in this condition needs no event.
@@ -47,7 +53,11 @@ func (c condition) normal() bool {
 
 // same ignores the reasons, which become more precise during an outage.
 func (c condition) same(o condition) bool {
-	return c.Kind == o.Kind && c.normal() == o.normal() && slices.Equal(c.To, o.To)
+	return c.sameEvent(o.Event) && (len(c.Doubted) > 0) == (len(o.Doubted) > 0)
+}
+
+func (c condition) sameEvent(e api.Event) bool {
+	return c.Kind == e.Kind && c.normal() == condition{Event: e}.normal() && slices.Equal(c.To, e.To)
 }
 
 // subject is what the tracker knows of one key.
@@ -63,6 +73,8 @@ type subject struct {
 	// been forgiven, at one per quietTime.
 	changed, paidUntil time.Time
 	flapping           bool
+	// inherited is set until this agent has observed a subject that the previous one saved.
+	inherited bool
 }
 
 // change is a new event.
@@ -90,24 +102,33 @@ func newTracker() *tracker {
 
 // observe notes a subject's condition. e.At is when that began, or zero for now.
 func (t *tracker) observe(k key, e api.Event, now time.Time) {
+	t.observeCondition(k, condition{Event: e}, now)
+}
+
+func (t *tracker) observeCondition(k key, next condition, now time.Time) {
 	s := t.subjects[k]
 	if s == nil {
 		s = &subject{}
 		t.subjects[k] = s
 	}
 
-	next := condition{Event: e}
 	if next.same(s.Current) {
 		next.At = s.Current.At
 		next.Baseline = s.Current.Baseline
 		next.Late = s.Current.Late
 	} else {
 		next.Baseline = s.Recorded.Kind == "" && next.normal()
-		next.Late = t.starting && e.At.IsZero()
-		next.At = cmp.Or(e.At, now).UTC().Truncate(time.Millisecond)
+		next.Late = (t.starting || s.inherited) && next.At.IsZero()
+		next.At = cmp.Or(next.At, now).UTC().Truncate(time.Millisecond)
 		s.count(now)
 	}
 	s.Current = next
+	s.inherited = false
+
+	// The end of this trouble is then the proxy's to report, although the tables began it.
+	if next.ByProxy && next.same(s.Recorded) {
+		s.Recorded.ByProxy = true
+	}
 
 	if s.flapping || !next.same(s.Recorded) {
 		t.unsettled[k] = struct{}{}
@@ -161,7 +182,7 @@ func (t *tracker) due(now time.Time) (changes []change, modified bool) {
 // compareKeys puts clusters before nodes, and those before Services: causes come first.
 func compareKeys(a, b key) int {
 	return cmp.Or(cmp.Compare(a.Service, b.Service), cmp.Compare(a.Node, b.Node), cmp.Compare(a.Peer, b.Peer),
-		cmp.Compare(a.Aspect, b.Aspect))
+		cmp.Compare(a.Certificate, b.Certificate), cmp.Compare(a.Aspect, b.Aspect))
 }
 
 func (s *subject) beginFlapping() change {
@@ -194,6 +215,12 @@ func (s *subject) settle() (change, bool) {
 		return change{}, false
 	}
 
+	if len(is.Doubted) > 0 {
+		c := change{Event: s.unknownSince(is.At)}
+		s.Began = time.Time{}
+		return c, true
+	}
+
 	c := change{Event: is.Event}
 	if !is.normal() {
 		if was.normal() || s.Began.IsZero() {
@@ -205,10 +232,11 @@ func (s *subject) settle() (change, bool) {
 		return c, true
 	}
 
-	if !was.normal() && is.Service != "" {
+	doubted := len(was.Doubted) > 0
+	if (doubted || !was.normal()) && is.Service != "" {
 		c.announce = s.Announced
-		c.ByProxy = was.ByProxy
-		if slices.Equal(was.To, is.To) {
+		c.ByProxy = was.ByProxy || doubted
+		if slices.Equal(was.To, is.To) && !doubted {
 			// Nothing has returned: the other clusters have stopped running it.
 			c.Reason = "no other cluster is expected to serve it any more"
 			s.Began = time.Time{}
@@ -217,10 +245,24 @@ func (s *subject) settle() (change, bool) {
 			c.Reason = ""
 		}
 	}
-	if !s.Began.IsZero() && !is.Late {
-		c.Lasted = max(0, int64(is.At.Sub(s.Began).Round(time.Second).Seconds()))
+	if !s.Began.IsZero() && !is.Late && is.Certificate == "" {
+		c.Lasted = seconds(is.At.Sub(s.Began))
 	}
 	s.Began = time.Time{}
 	s.Announced = false
 	return c, true
+}
+
+// unknownSince returns the event that says that a Service's trouble lasted until a time,
+// and that nothing is known beyond it.
+func (s *subject) unknownSince(at time.Time) api.Event {
+	is := s.Current
+	e := api.Event{
+		At: at, Kind: api.EventUnknown, Cluster: is.Cluster, Service: is.Service, Import: is.Import,
+		Reason: "the proxy has reported neither failures nor successes since", ByProxy: true, Late: is.Late,
+	}
+	if !s.Began.IsZero() && !is.Late {
+		e.Lasted = seconds(at.Sub(s.Began))
+	}
+	return e
 }

@@ -24,6 +24,8 @@ const (
 	// statusInterval is the time between status requests to a proxy.
 	// startupStatusInterval applies while it is starting.
 	statusInterval, startupStatusInterval = 250 * time.Millisecond, 10 * time.Millisecond
+	// maxStatusAge is how long a proxy's status counts as current.
+	maxStatusAge = 2 * time.Second
 	// maxLogBytes is the size above which the log is rotated.
 	maxLogBytes = 16 << 20
 )
@@ -222,6 +224,22 @@ func (proc *process) sinceResponse() time.Duration {
 	proc.mu.Lock()
 	defer proc.mu.Unlock()
 	return time.Since(proc.lastResponse)
+}
+
+// silentSince returns the time of the last status response, and whether that is too long ago
+// for the status to describe the present.
+func (proc *process) silentSince() (since time.Time, silent bool) {
+	proc.mu.Lock()
+	defer proc.mu.Unlock()
+	return proc.lastResponse, time.Since(proc.lastResponse) > maxStatusAge
+}
+
+// currentProblems returns those that the process reports, unless its status is old.
+func (proc *process) currentProblems() []string {
+	if _, silent := proc.silentSince(); silent {
+		return nil
+	}
+	return proc.snapshot().Problems
 }
 
 // excuse extends the process's deadlines by a stall of the agent.

@@ -523,7 +523,7 @@ func (p *Proxies) publish(wanted bool) {
 		report("connections cannot be redirected to the %s, so %s: %v", p.role.name, p.role.outageEffect, p.pathErr)
 	}
 	if p.current != nil {
-		for _, s := range p.current.snapshot().Problems {
+		for _, s := range p.current.currentProblems() {
 			report("%s: %s", p.role.name, s)
 		}
 	}

@@ -63,34 +63,62 @@ func (v *View) Section(status *api.Status) problem.List {
 	return append(problems, v.Failovers()...)
 }
 
-// Failovers describes the ports for which a proxy has found a cluster failing.
-func (v *View) Failovers() problem.List {
+// Failovers describes the ports for which a proxy has found a cluster failing. Of a proxy that
+// has stopped responding, it says only that.
+func (v *View) Failovers() (problems problem.List) {
 	var messages []string
-	for _, proxies := range []proxiesView{v.Proxies.snapshot(), v.gateway()} {
-		if proxies.current != nil {
-			messages = append(messages, proxies.current.snapshot().Failovers...)
+	for _, proxies := range []*Proxies{v.Proxies, v.Gateway} {
+		if proxies == nil {
+			continue
 		}
+		current := proxies.snapshot().current
+		if current == nil {
+			continue
+		}
+
+		if since, silent := current.silentSince(); silent {
+			problems = append(problems, problem.New(problem.L7Proxy,
+				"the %s does not respond, so it is unknown whether its requests succeed", proxies.role.name).
+				About(problem.Object, proxies.role.name).
+				Began(since))
+			continue
+		}
+		messages = append(messages, current.snapshot().Failovers...)
 	}
-	return problem.Reported(problem.ClusterFailing, messages...).Degrading().Sorted()
+	return append(problems, problem.Reported(problem.ClusterFailing, messages...).Sorted()...).Degrading()
 }
 
-// sharesTimeout keeps a stuck proxy from delaying the list of services.
-const sharesTimeout = time.Second
+// reportPatience keeps a stuck proxy from delaying the list of services and the history.
+const reportPatience = time.Second
 
-// Shares returns how the pods' proxy or the gateway's divides each port's requests.
-// It is empty if the proxy does not respond, which Summary reports.
-func (v *View) Shares(gateway bool) map[lb.PortKey]*api.Serving {
+// Report returns the ports of the pods' proxy or the gateway's, and its start. Both are zero
+// if no such proxy runs.
+func (v *View) Report(gateway bool) (ports []state.PortStatus, started time.Time, err error) {
 	current := v.Proxies.snapshot().current
 	if gateway {
 		current = v.gateway().current
 	}
 	if current == nil {
-		return nil
+		return nil, time.Time{}, nil
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), sharesTimeout)
+
+	ctx, cancel := context.WithTimeout(context.Background(), reportPatience)
 	defer cancel()
-	ports, _ := current.admin.ports(ctx)
+	ports, err = current.admin.ports(ctx)
+	return ports, current.started, err
+}
+
+// Shares returns how the pods' proxy or the gateway's divides each port's requests. If the
+// pods' proxy does not respond, its ports have only the code [api.CodeUnknown].
+func (v *View) Shares(gateway bool) map[lb.PortKey]*api.Serving {
+	ports, _, err := v.Report(gateway)
 	all := map[lb.PortKey]*api.Serving{}
+	if err != nil && !gateway {
+		for _, r := range v.Routes() {
+			all[r.Port] = &api.Serving{Code: api.CodeUnknown}
+		}
+	}
+
 	for _, p := range ports {
 		shares := map[string]float64{}
 		for cluster, share := range p.Shares {

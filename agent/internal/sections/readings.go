@@ -11,6 +11,8 @@ type Readings struct {
 	Encryption api.Encryption
 	Drops      []api.BPFDrop
 	Certs      []api.Cert
+	// GatewayCertificates has those that gateways and routes depend on.
+	GatewayCertificates []api.UsedCertificate
 	// Repairs counts the objects that were restored after their external removal.
 	Repairs map[string]uint64
 	// Resets and Failbacks count the connections to dead backends and to standbys

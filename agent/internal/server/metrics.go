@@ -81,7 +81,7 @@ var (
 		metricMapEntries, metricMapCapacity, metricMapWaiting, metricUnreachable, metricWatched, metricProbes,
 		metricSVIDRequests, metricSVIDs, metricSVIDExpiry, metricWorkloadCA, metricTrustRoots, metricSVIDRejected,
 		metricConnectMoves,
-		metricWorkloadCARenewal, metricJWTRequests, metricFailedOver, metricFailovers,
+		metricWorkloadCARenewal, metricJWTRequests, metricFailedOver, metricFailovers, metricCertExpiring,
 	}
 )
 
@@ -118,6 +118,7 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 	e.agent(s)
 	e.mesh(s)
 	e.failovers(s)
+	e.gatewayCertificates(s)
 	e.pathCheck(&s.status)
 	e.transit(&s.status)
 	e.maps(s.status.Maps)

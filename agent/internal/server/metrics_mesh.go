@@ -24,7 +24,8 @@ var (
 		"Share of its quota that the local etcd uses. 1 while it rejects writes. Absent if unknown.")
 	metricProxied = describe("store_proxied",
 		"1 if this node watches the cluster's etcd through other nodes, and 0 if directly.", "store_cluster")
-	metricCerts = describe("certificate_expiry_timestamp_seconds", "Certificate expiry as a Unix timestamp.",
+	metricCerts = describe("certificate_expiry_timestamp_seconds",
+		"Certificate expiry as a Unix timestamp. Those of gateways and routes are named KIND/NAMESPACE/NAME[:ROLE].",
 		"certificate")
 	metricBackends = describe("service_backends",
 		"Active backends of a global Service, by cluster. On Kubernetes, one node per cluster exports it.",

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"log/slog"
 	"reflect"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -120,6 +121,23 @@ func (c *Client) Get(name string) *Peering {
 		return nil
 	}
 	return p
+}
+
+// Frozen describes the cached Peerings that have a field which this release does not know. The
+// reconciler makes no connection for those, and applies few of their edits.
+func (c *Client) Frozen() (messages []string) {
+	for _, name := range slices.Sorted(slices.Values(c.Names())) {
+		p := c.Get(name)
+		if p == nil {
+			continue
+		}
+		if err := unknownfields.Of(p).Err(); err != nil {
+			messages = append(messages, fmt.Sprintf(
+				"Peering %s makes no connection, and only edits that narrow its scope apply to an existing one, because %.300s",
+				name, err))
+		}
+	}
+	return messages
 }
 
 // Lookup returns the declaration for a peer.

@@ -1,4 +1,4 @@
-// Package notices carries the controller's messages about gateway objects through
+// Package notices carries the controller's messages about Kubernetes objects through
 // etcd to the agents' status. Nothing that is served depends on them.
 package notices
 
@@ -16,26 +16,39 @@ import (
 	"causeway/kvstore"
 )
 
-// Key holds a JSON list of messages, and exists only while there are any.
-const Key = kvstore.PrivatePrefix + "gateway/notices"
+// Topic is one kind of message.
+type Topic struct {
+	// key holds a JSON list of messages, and exists only while there are any.
+	key string
+	// id is that of the problems, and objects names what they are about.
+	id, objects string
+}
+
+// The topics. Their keys are under the prefix that the nodes' etcd role can read in every
+// supported release.
+var (
+	GatewayObjects = Topic{kvstore.PrivatePrefix + "gateway/notices", problem.UnknownField, "gateway objects"}
+	Peerings       = Topic{kvstore.PrivatePrefix + "gateway/peering-notices", problem.PeeringFrozen, "Peerings"}
+)
 
 const (
 	maxMessages   = 5
 	retryInterval = 2 * time.Second
 )
 
-// Writer keeps the key up to date.
+// Writer keeps a topic's key up to date.
 type Writer struct {
+	topic    Topic
 	messages atomic.Pointer[[]string]
 	changed  chan struct{}
 }
 
 // NewWriter returns a Writer that writes nothing until Set is called.
-func NewWriter() *Writer { return &Writer{changed: make(chan struct{}, 1)} }
+func NewWriter(topic Topic) *Writer { return &Writer{topic: topic, changed: make(chan struct{}, 1)} }
 
 // Set replaces the messages, of which it keeps the first few. It never blocks.
 func (w *Writer) Set(messages []string) {
-	messages = phrase.Shorten(messages, maxMessages, "%d more gateway objects are affected")
+	messages = phrase.Shorten(messages, maxMessages, "%d more "+w.topic.objects+" are affected")
 	if last := w.messages.Swap(&messages); last == nil || !slices.Equal(*last, messages) {
 		wait.Notify(w.changed)
 	}
@@ -53,15 +66,15 @@ func (w *Writer) Run(ctx context.Context, store kvstore.Store, log *slog.Logger)
 		}
 
 		again = nil
-		if err := write(ctx, store, *w.messages.Load()); err != nil && ctx.Err() == nil {
-			log.Warn("failed to publish the notices about gateway objects; retrying", "error", err)
+		if err := write(ctx, store, w.topic.key, *w.messages.Load()); err != nil && ctx.Err() == nil {
+			log.Warn("failed to publish the notices about "+w.topic.objects+"; retrying", "error", err)
 			again = time.After(retryInterval)
 		}
 	}
 }
 
-func write(ctx context.Context, store kvstore.Store, messages []string) error {
-	op := kvstore.Op{Kind: kvstore.OpDelete, Key: Key}
+func write(ctx context.Context, store kvstore.Store, key string, messages []string) error {
+	op := kvstore.Op{Kind: kvstore.OpDelete, Key: key}
 	if len(messages) > 0 {
 		op.Kind = kvstore.OpPut
 		op.Value, _ = json.Marshal(messages) // Strings always encode.
@@ -69,14 +82,17 @@ func write(ctx context.Context, store kvstore.Store, messages []string) error {
 	return store.Txn(ctx, nil, []kvstore.Op{op})
 }
 
-// Reader follows the key. The zero value is ready, and is safe for concurrent use.
-type Reader struct{ problems atomic.Pointer[problem.List] }
+// Reader follows a topic's key. It is safe for concurrent use.
+type Reader struct {
+	Topic    Topic
+	problems atomic.Pointer[problem.List]
+}
 
 // Run watches until ctx is done.
 func (r *Reader) Run(ctx context.Context, store kvstore.Store) {
-	for batch := range store.Watch(ctx, Key) {
+	for batch := range store.Watch(ctx, r.Topic.key) {
 		for _, e := range batch.Events {
-			if e.Key != Key {
+			if e.Key != r.Topic.key {
 				continue
 			}
 
@@ -84,7 +100,7 @@ func (r *Reader) Run(ctx context.Context, store kvstore.Store) {
 			if e.Kind == kvstore.EventPut {
 				_ = json.Unmarshal(e.Value, &messages) // The objects' conditions have the same messages.
 			}
-			r.problems.Store(new(problem.Reported(problem.UnknownField, messages...).Degrading()))
+			r.problems.Store(new(problem.Reported(r.Topic.id, messages...).Degrading()))
 		}
 	}
 }

@@ -17,7 +17,7 @@ func TestAgentsGetTheLeadersMessages(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		etcd := fake.NewMemory()
-		var reader Reader
+		reader := Reader{Topic: GatewayObjects}
 		go reader.Run(ctx, etcd)
 
 		// Each leader is new, and does not know what its predecessor wrote.
@@ -26,7 +26,7 @@ func TestAgentsGetTheLeadersMessages(t *testing.T) {
 			{strings.Fields("a b c d e f g"), []string{"a", "b", "c", "d", "e", "2 more gateway objects are affected"}},
 			{nil, nil},
 		} {
-			writer := NewWriter()
+			writer := NewWriter(GatewayObjects)
 			go writer.Run(ctx, etcd, slog.New(slog.DiscardHandler))
 			writer.Set(test.set)
 			synctest.Wait()

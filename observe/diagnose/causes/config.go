@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"causeway/internal/problem"
 	"causeway/lb"
@@ -200,8 +199,12 @@ func (d *diagnosis) checkRoutes() {
 			return serviceOf(b.Service) == d.subject
 		})
 	}
+
+	// users has the objects on the subject's path, and whether all of their traffic is its own.
+	users := map[api.ObjectRef]bool{}
 	for _, r := range d.Gateways.ServiceRoutes {
 		if serviceOf(r.Service) == d.subject {
+			users[r.Route] = true
 			d.checkRoute(routes[r.Route], true)
 		}
 	}
@@ -216,14 +219,18 @@ func (d *diagnosis) checkRoutes() {
 			for _, ref := range l.Routes {
 				if whole || relevant[ref] {
 					used = true
+					users[ref] = users[ref] || whole
 					d.checkRoute(routes[ref], whole)
 				}
 			}
 			if used {
+				users[g.ObjectRef] = users[g.ObjectRef] || whole
+				users[l.From] = users[l.From] || whole
 				d.checkCertificates(g, l, routes, whole)
 			}
 		}
 	}
+	d.checkOtherCertificates(users)
 }
 
 // checkRoute reports all of a route's backends if whole is set, and otherwise only
@@ -254,28 +261,5 @@ func (d *diagnosis) checkRoute(r api.GatewayRoute, whole bool) {
 	}
 	if whole && len(r.Problems) > 0 && !slices.ContainsFunc(r.Backends, func(b api.RouteBackend) bool { return b.Invalid != "" }) {
 		d.state(RouteInvalid, Failing, independent, "", fmt.Sprintf("%s: %s", r.ObjectRef, list(r.Problems)), routeFix)
-	}
-}
-
-func (d *diagnosis) checkCertificates(
-	g api.Gateway, l api.GatewayListener, routes map[api.ObjectRef]api.GatewayRoute, whole bool,
-) {
-	for _, c := range l.Certificates {
-		// An IngressClass's listener has the certificates of unrelated hosts.
-		covers := func(ref api.ObjectRef) bool {
-			r := routes[ref]
-			return slices.ContainsFunc(r.Backends, func(b api.RouteBackend) bool { return serviceOf(b.Service) == d.subject }) &&
-				slices.ContainsFunc(r.Hostnames, func(host string) bool {
-					_, domain, _ := strings.Cut(host, ".")
-					return slices.Contains(c.DNSNames, host) || slices.Contains(c.DNSNames, "*."+domain)
-				})
-		}
-		if c.NotAfter.IsZero() || !d.Now.After(c.NotAfter) ||
-			(!whole && len(l.Certificates) > 1 && !slices.ContainsFunc(l.Routes, covers)) {
-			continue
-		}
-		d.state(CertificateExpired, Failing, independent, "", fmt.Sprintf(
-			"the certificate in %s, which listener %s of %s presents, expired at %s",
-			c.ObjectRef, l.Name, g.ObjectRef, c.NotAfter.UTC().Format(time.RFC3339)), "renew it")
 	}
 }

@@ -125,6 +125,7 @@ type Cluster struct {
 type Agent interface {
 	Status(context.Context) (*api.Status, error)
 	Addresses(context.Context) ([]api.Address, error)
+	PolicyStatus(context.Context) (api.PolicyStatus, error)
 }
 
 // Probes manages a run's objects in one cluster.

@@ -23,10 +23,26 @@ const maxObject = 1 << 20
 
 var errKubernetes = api.Conflict("this cluster's gateways are Kubernetes objects: use kubectl apply or kubectl delete")
 
-// Handle registers the local API's routes that change objects.
-func (o *Objects) Handle(mux *http.ServeMux) {
+// Handle registers the local API's routes that change objects. certificates lists those that
+// the rows depend on.
+func (o *Objects) Handle(mux *http.ServeMux, certificates func() ([]api.UsedCertificate, bool)) {
+	post := func(r *http.Request) ([]api.GatewayObject, error) {
+		objects, err := readFile(r)
+		if err != nil {
+			return nil, err
+		}
+		results, err := o.apply(r.Context(), objects)
+		if err != nil {
+			return nil, err
+		}
+
+		used, _ := certificates()
+		warnOfCertificates(objects, used, results)
+		return results, nil
+	}
+
 	for method, call := range map[string]func(*http.Request) ([]api.GatewayObject, error){
-		http.MethodPost: o.post, http.MethodDelete: o.del,
+		http.MethodPost: post, http.MethodDelete: o.del,
 	} {
 		mux.HandleFunc(method+" "+api.PathGatewayObjects, func(w http.ResponseWriter, r *http.Request) {
 			if o.cfg.Kubernetes {
@@ -63,12 +79,8 @@ func (o *Objects) read(ctx context.Context) (view, error) {
 	return viewOf(c, standing.Current), err
 }
 
-func (o *Objects) post(r *http.Request) (results []api.GatewayObject, err error) {
-	objects, err := readFile(r)
-	if err != nil {
-		return nil, err
-	}
-	before, err := o.read(r.Context())
+func (o *Objects) apply(ctx context.Context, objects []gateway.Object) (results []api.GatewayObject, err error) {
+	before, err := o.read(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -94,10 +106,10 @@ func (o *Objects) post(r *http.Request) (results []api.GatewayObject, err error)
 	if err := o.checkEffective(before.lost, changes); err != nil {
 		return nil, err
 	}
-	if err := o.stored.Change(r.Context(), changes); err != nil {
+	if err := o.stored.Change(ctx, changes); err != nil {
 		return nil, fmt.Errorf("storing the objects: %w; some may be stored, so apply the file again", err)
 	}
-	o.awaitStatuses(r.Context(), stored, results)
+	o.awaitStatuses(ctx, stored, results)
 	return results, nil
 }
 

@@ -93,7 +93,7 @@ func withStore(t *testing.T, test func(*testing.T, *fake.Memory)) {
 func call(o *Objects, method, query, body string) string {
 	mux := http.NewServeMux()
 	w := httptest.NewRecorder()
-	o.Handle(mux)
+	o.Handle(mux, func() ([]api.UsedCertificate, bool) { return nil, true })
 	mux.ServeHTTP(w, httptest.NewRequest(method, api.PathGatewayObjects+query, strings.NewReader(body)))
 	var results []api.GatewayObject
 	if json.Unmarshal(w.Body.Bytes(), &results) != nil {

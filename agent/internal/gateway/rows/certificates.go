@@ -15,6 +15,8 @@ type Certificates struct {
 	mu      sync.Mutex
 	all     map[routing.Key]routing.Change
 	watches map[*Watch]struct{}
+	// revision counts the changes.
+	revision uint64
 }
 
 // Watch yields every secret row, and then those that change.
@@ -37,6 +39,7 @@ func (c *Certificates) apply(row routing.Change) {
 	default:
 		c.all[key] = row
 	}
+	c.revision++
 	for w := range c.watches {
 		w.pending[key] = struct{}{}
 		wait.Notify(w.wake)
@@ -51,14 +54,25 @@ func (c *Certificates) Row(key routing.Key) (routing.Change, bool) {
 	return row, ok
 }
 
+// Revision changes with any row.
+func (c *Certificates) Revision() uint64 {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.revision
+}
+
+// Chain returns the certificates of a key pair in PEM, or "" if there is no such row.
+func (c *Certificates) Chain(id routing.ID) string {
+	row, _ := c.Row(routing.Key{Table: routing.Certificates, ID: id})
+	if row.Certificate == nil {
+		return ""
+	}
+	return row.Certificate.Chain
+}
+
 // Leaf returns the first certificate of a chain, or nil if there is no valid one.
 func (c *Certificates) Leaf(id routing.ID) *x509.Certificate {
-	row, _ := c.Row(routing.Key{Table: routing.Certificates, ID: id})
-	pair := row.Certificate
-	if pair == nil {
-		return nil
-	}
-	for block := range pki.Blocks([]byte(pair.Chain)) {
+	for block := range pki.Blocks([]byte(c.Chain(id))) {
 		if block.Type == "CERTIFICATE" {
 			leaf, _ := x509.ParseCertificate(block.Bytes) // nil on an error
 			return leaf

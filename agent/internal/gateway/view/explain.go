@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/cilium/statedb"
 	"golang.org/x/net/http/httpguts"
@@ -100,6 +101,8 @@ func (v View) explain(ctx context.Context, q api.GatewayQuestion) (answers []api
 				a.Status = 0
 				a.Outcome = fmt.Sprintf("the TLS handshake fails, "+
 					"because there is no certificate for %s", name)
+			} else if fault := v.certificateFault(a.Certificates); fault != "" {
+				a.Outcome += "; but clients that verify it refuse " + fault
 			}
 		}
 		answers = append(answers, a)
@@ -113,6 +116,19 @@ func (v View) explain(ctx context.Context, q api.GatewayQuestion) (answers []api
 	}
 	return nil, api.Missing(`no gateway listens on that URL's port; ` +
 		`"clustermesh gateway list" shows the listeners`)
+}
+
+// certificateFault describes a listener's certificate if none of its choices is valid now.
+func (v View) certificateFault(choices []api.ObjectRef) (fault string) {
+	now := time.Now()
+	for _, ref := range choices {
+		c := v.certificates([]routing.ID{routing.ID(ref)})[0]
+		if state := c.StateAt(now); state != api.CertificateExpired && state != api.CertificateNotYetValid {
+			return ""
+		}
+		fault = fmt.Sprintf("the certificate in %s, which %s", ref, c.Fault(now))
+	}
+	return fault
 }
 
 // sendsName reports whether a client of the URL sends that server name, or none.

@@ -37,6 +37,8 @@ type View struct {
 	Problems func(context.Context) ([]api.GatewayObject, error)
 	// Leaf returns a Secret's certificate, or nil.
 	Leaf func(routing.ID) *x509.Certificate
+	// Certificates, if set, returns api.GatewayList.Certificates.
+	Certificates func() (all []api.UsedCertificate, known bool)
 	// Outage, if set, returns api.GatewayList.Outage.
 	Outage func() string
 	// ExplainPolicy, if set, evaluates network policies.
@@ -130,6 +132,9 @@ func (v View) List(ctx context.Context) api.GatewayList {
 	var err error
 	if out.Problems, err = v.Problems(ctx); err != nil {
 		out.Incomplete = "the objects' statuses cannot be read: " + err.Error()
+	}
+	if v.Certificates != nil {
+		out.Certificates, _ = v.Certificates()
 	}
 	if v.Outage != nil {
 		out.Outage = v.Outage()

@@ -65,12 +65,39 @@ func (d *diagnosis) decide() {
 	case first != nil:
 		d.OK = true
 		d.Verdict = "other traffic succeeds, but " + first.Text
-	case untested:
-		d.OK = true
-		d.Verdict = "no fault found, but policies do not let this node test a connection"
 	default:
 		d.OK = true
+		d.Verdict = d.reservation(untested)
 	}
+}
+
+// reservation returns what keeps a result without a failure from being simply "ok", or "".
+func (d *diagnosis) reservation(untested bool) string {
+	var parts []string
+	switch {
+	case len(d.Causes) > 0 && d.Causes[0].Impact == causes.Degraded: // They are sorted by impact.
+		parts = append(parts, d.Causes[0].Text)
+	case d.Failover != nil:
+		parts = append(parts, d.Failover.Describe())
+	case len(d.Causes) > 0 && d.Causes[0].Impact == causes.Rare && untested:
+		parts = append(parts, "occasionally "+d.Causes[0].Text)
+	}
+
+	if untested {
+		parts = append(parts, "policies do not let this node test a connection")
+	}
+	switch f := d.Flows; {
+	case f == nil:
+	case f.Error != "":
+		parts = append(parts, "its traffic is unknown, because the flows could not be read")
+	case len(f.Missing) > 0:
+		parts = append(parts, "some of its traffic is unknown, because not all nodes responded")
+	}
+
+	if len(parts) == 0 {
+		return ""
+	}
+	return "no check failed, but " + strings.Join(parts, "; and ")
 }
 
 // conclude prints a diagnosis, and returns the command's result.

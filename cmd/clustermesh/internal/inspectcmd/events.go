@@ -42,7 +42,8 @@ func NewEventsCommand(e *cli.Env) *cobra.Command {
 		Use:   "events [SERVICE]",
 		Short: "List recent outages, failovers, drains and upgrades",
 		Long: `List what has changed in the mesh, oldest first: peers and nodes that were lost and
-returned, Services that moved between clusters and why, drains and upgrades.
+returned, outages of etcd, Services that moved between clusters and why, gateways'
+certificates that expire, drains and upgrades.
 
 CLUSTER is the cluster that saw the change: for a Service, that of its clients. With a
 Service's name or -n, other Services are left out. The events of peers and nodes stay,
@@ -250,7 +251,7 @@ func (v *eventsView) printLines(events []api.Event) {
 
 func eventColor(e api.Event) string {
 	switch {
-	case e.Kind == api.EventFailover, e.Kind == api.EventFlapping:
+	case e.Warns():
 		return render.Yellow
 	case e.Trouble():
 		return render.Red

@@ -29,8 +29,9 @@ func newGatewayListCommand(e *cli.Env) *cobra.Command {
 attached to Services, and the filters of listeners and Services. An address is followed by
 the node that announces it, if any.
 
-Also list the routes that have closed rules and, in a cluster without Kubernetes, all objects
-that have problems. On Kubernetes, their status conditions show those.`,
+Also list the routes that have closed rules, the certificates and CAs that are not valid or
+about to expire and, in a cluster without Kubernetes, all objects that have problems. On
+Kubernetes, their status conditions show those.`,
 		Example: "  clustermesh gateway list --context east\n  clustermesh gateway list -o json",
 		Get:     (*api.Client).Gateways,
 		Print:   printGateways,
@@ -68,6 +69,11 @@ func printGateways(p *render.Printer, list api.GatewayList) {
 		listed := func(o api.GatewayObject) bool { return o.ObjectRef == r.ObjectRef }
 		if len(r.Problems) > 0 && !slices.ContainsFunc(list.Problems, listed) {
 			problems = append(problems, api.GatewayObject{ObjectRef: r.ObjectRef, Problems: r.Problems})
+		}
+	}
+	for _, c := range list.Certificates {
+		if problem := c.Problem(p.Now); problem != "" && len(c.Users) > 0 {
+			problems = append(problems, api.GatewayObject{ObjectRef: c.Users[0], Problems: []string{problem}})
 		}
 	}
 	if len(problems) > 0 {

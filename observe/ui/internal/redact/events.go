@@ -10,10 +10,11 @@ import (
 // A later release's kind may concern a namespace in another way.
 var meshEvents = []api.EventKind{
 	api.EventPeerLost, api.EventPeerReturned, api.EventNodeLost, api.EventNodeReturned, api.EventDrained,
-	api.EventUndrained, api.EventUpgrading, api.EventUpgraded, api.EventFlapping,
+	api.EventUndrained, api.EventUpgrading, api.EventUpgraded, api.EventFlapping, api.EventEtcdLost,
+	api.EventEtcdReturned,
 }
 
-// History keeps the events of clusters, nodes and the user's Services.
+// History keeps the events of clusters, nodes and the user's Services and certificates.
 func (v View) History(from *api.History) *api.History {
 	h := listed(from)
 	if h != nil {
@@ -25,6 +26,9 @@ func (v View) History(from *api.History) *api.History {
 // events filters a copy that listed has returned.
 func (v View) events(all []api.Event) []api.Event {
 	all = keep(all, func(e api.Event) bool {
+		if e.Certificate != "" {
+			return v.isNamedIn(e.Certificate)
+		}
 		return v.owns(e.Service) || (e.Service == "" && slices.Contains(meshEvents, e.Kind))
 	})
 	for i := range all {

@@ -46,7 +46,7 @@ var classes = sync.OnceValue(func() map[reflect.Type]class {
 		of[api.Unreachable]():       {"From Cluster Nodes Count Total Since", "*"},
 
 		of[api.History]():     {"Events Missing", ""},
-		of[api.Event]():       {"At Kind Cluster Peer Node Service Import To Lost Reason Lasted ByProxy Late OnlyAt", "Message"},
+		of[api.Event]():       {"At Kind Cluster Peer Node Service Import Certificate Expires To Lost Reason Lasted ByProxy Late OnlyAt", "Message"},
 		of[api.LostCluster](): {"Cluster Why", ""},
 
 		of[api.ServiceSummary](): {"Global Detail", ""},
@@ -85,7 +85,7 @@ var classes = sync.OnceValue(func() map[reflect.Type]class {
 		of[api.PolicyAnswer](): {"Allowed Egress Ingress", "From To Port Protocol Via AskNode Notes"},
 		of[api.PolicySide]():   {"Node Allowed Policy Rule", "Why Nearly Audit Mode"},
 
-		of[api.GatewayList]():        {"Gateways Routes ServiceRoutes Problems Incomplete", "Filters Outage"},
+		of[api.GatewayList]():        {"Gateways Routes ServiceRoutes Problems Incomplete", "Filters Certificates Outage"},
 		of[api.ObjectRef]():          {"Kind Namespace Name", ""},
 		of[api.Gateway]():            {"ObjectRef Addresses OnNodes Listeners", "ClusterIPs Announcements"},
 		of[api.GatewayListener]():    {"Name From Protocol Port NodePort Hostname Routes Certificates", ""},
