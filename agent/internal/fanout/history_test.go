@@ -46,6 +46,7 @@ func TestHistoryRespectsScopesAndIsolation(t *testing.T) {
 	}
 	events := []api.Event{
 		{At: at, Kind: api.EventPeerLost, Cluster: "west", Peer: "north"}, failover("secret/db"), failover("shop/cart"),
+		{At: at, Kind: api.EventCertificateExpired, Cluster: "west", Certificate: "the certificate in Secret/shop/tls"},
 	}
 
 	east := newCluster(t, "east", 1, "10.1.0.0/16")

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"maps"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -20,8 +19,11 @@ import (
 	"causeway/internal/dev/testenv"
 	"causeway/internal/dev/testenv/bubble"
 	"causeway/internal/version"
+	"causeway/kvstore"
 	"causeway/lb"
+	"causeway/lb/l7/state"
 	"causeway/observe/api"
+	"causeway/observe/diagnose/connectivity"
 )
 
 var clusterIDs = map[string]uint8{"east": 1, "west": 2, "north": 3}
@@ -35,12 +37,16 @@ type bed struct {
 
 	mu        sync.Mutex
 	announced []string
-	proxied   map[lb.PortKey]*api.Serving
+	proxies   map[string]*fakeProxy
+	etcd      kvstore.Status
+	// certificates is nil while the agent has not read them.
+	certificates []api.UsedCertificate
 }
 
 // newBed declares default/shop in all clusters, with backends in some.
 func newBed(t *testing.T, annotations map[string]string, serving ...string) *bed {
-	b := &bed{T: t, tables: tabletest.New(t), dir: t.TempDir()}
+	b := &bed{T: t, tables: tabletest.New(t), dir: t.TempDir(), proxies: map[string]*fakeProxy{}}
+	b.etcd.Connected = true
 	b.deriver = services.New(b.tables, identity.Node{Cluster: "east", ClusterID: 1, Name: "node0"}, nil, table.NewRefusals())
 	tabletest.Run(t, b.deriver.Run)
 
@@ -91,6 +97,18 @@ func (b *bed) addNode(name, release string) {
 	tabletest.Put(b.T, b.tables, b.tables.Liveness, identity.Liveness{Cluster: "east", Node: name, State: identity.NodeAlive})
 }
 
+// addProxy gives a node a proxy, and clients that use it.
+func (b *bed) addProxy(node string) *fakeProxy {
+	b.proxies[node] = newFakeProxy(b.Context())
+	return b.proxies[node]
+}
+
+func (b *bed) change(f func()) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	f()
+}
+
 // agent is a running Recorder.
 type agent struct {
 	*Recorder
@@ -103,6 +121,16 @@ func (b *bed) start(node string) *agent {
 	r := New(Config{
 		Tables: b.tables, Self: identity.NodeName{Cluster: "east", Node: node}, File: filepath.Join(b.dir, node),
 		View: b.deriver.View, Now: time.Now, Log: slog.New(slog.DiscardHandler),
+		Etcd: func() kvstore.Status {
+			b.mu.Lock()
+			defer b.mu.Unlock()
+			return b.etcd
+		},
+		Certificates: func() ([]api.UsedCertificate, bool) {
+			b.mu.Lock()
+			defer b.mu.Unlock()
+			return b.certificates, b.certificates != nil
+		},
 		Announce: func(e api.Event) {
 			b.mu.Lock()
 			defer b.mu.Unlock()
@@ -111,18 +139,11 @@ func (b *bed) start(node string) *agent {
 	})
 
 	proxies := Proxies{
-		Shares: func() map[lb.PortKey]*api.Serving {
-			b.mu.Lock()
-			defer b.mu.Unlock()
-			reports := map[lb.PortKey]*api.Serving{}
-			maps.Copy(reports, b.proxied)
-			return reports
-		},
-		Failing: func() bool {
-			b.mu.Lock()
-			defer b.mu.Unlock()
-			return len(b.proxied) > 0
-		},
+		Report:  func(bool) ([]state.PortStatus, time.Time, error) { return nil, time.Time{}, nil },
+		Failing: func() bool { return false },
+	}
+	if p := b.proxies[node]; p != nil {
+		proxies = p.proxies()
 	}
 
 	ctx, cancel := context.WithCancel(b.Context())
@@ -153,6 +174,17 @@ func (a *agent) want(messages ...string) {
 	a.read += len(got)
 	if !slices.Equal(got, messages) {
 		a.t.Fatalf("the new events are\n%q, want\n%q", got, messages)
+	}
+}
+
+// wantKinds is want for events whose messages have durations that depend on the polls.
+func (a *agent) wantKinds(kinds ...api.EventKind) {
+	a.t.Helper()
+	time.Sleep(time.Minute)
+	events := a.NodeEvents(0).Events[a.read:]
+	a.read += len(events)
+	if !slices.EqualFunc(events, kinds, func(e api.Event, kind api.EventKind) bool { return e.Kind == kind }) {
+		a.t.Fatalf("the new events are %+v, want the kinds %v", events, kinds)
 	}
 }
 
@@ -348,22 +380,96 @@ func TestNodesAndUpgrades(t *testing.T) {
 	})
 }
 
-func TestProxyFindsFailingCluster(t *testing.T) {
+func TestStoppedEtcd(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		b := newBed(t, map[string]string{lb.AnnotationFailover: "west,east", lb.AnnotationL7: "enabled"}, "east", "west")
+		b := newBed(t, nil)
+		b.etcd = kvstore.Status{} // Not reached yet is not down.
+		a := b.start("node1")
+		a.want()
+		b.change(func() { b.etcd.Connected = true })
+		a.want()
+
+		b.change(func() { b.etcd = kvstore.Status{LastContact: time.Now(), LastError: "connection refused"} })
+		a.want("east cannot reach its etcd")
+		b.change(func() { b.etcd.Connected = true })
+		a.wantKinds(api.EventEtcdReturned)
+	})
+}
+
+func TestCertificateExpires(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		b := newBed(t, nil)
+		hold := func(from, until time.Time) {
+			c := api.UsedCertificate{Role: api.RoleKeyPair, NotBefore: from, NotAfter: until}
+			c.ObjectRef = api.ObjectRef{Kind: "Secret", Namespace: "shop", Name: "tls"}
+			b.change(func() { b.certificates = []api.UsedCertificate{c} })
+		}
+		issued := time.Now().Truncate(time.Hour)
+		hold(issued, issued.Add(20*time.Minute))
 		a := b.start("node1")
 		a.want()
 
-		time.Sleep(proxyInterval / 2) // Between two polls, so that the outage's length is exact.
-		report := func(s *api.Serving) {
-			b.mu.Lock()
-			defer b.mu.Unlock()
-			b.proxied = map[lb.PortKey]*api.Serving{{Service: lb.Name{Namespace: "default", Name: "shop"}}: s}
+		time.Sleep(15 * time.Minute)
+		a.want("the certificate in Secret/shop/tls expires at 2000-01-01T00:20:00Z")
+		time.Sleep(3 * time.Minute)
+		a.want("the certificate in Secret/shop/tls expired at 2000-01-01T00:20:00Z")
+
+		// An agent that restarts without etcd knows the Secret only by name.
+		a.stop()
+		hold(time.Time{}, time.Time{})
+		a = b.start("node1")
+		a.read = 2
+		a.want()
+
+		hold(issued, issued.Add(time.Hour))
+		a.wantKinds(api.EventCertificateRenewed)
+	})
+}
+
+func TestConnectivityTestLeavesNoEvents(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		b := newBed(t, nil)
+		var backends []lb.Backend
+		for _, namespace := range []string{connectivity.NewNamespace(), "causeway-test-mine"} {
+			name := lb.Name{Namespace: namespace, Name: "shop"}
+			address := fmt.Sprint(len(backends) + 20)
+			tabletest.Put(t, b.tables, b.tables.Services, tabletest.Shop("east", 1, "100.64.1."+address, func(s *lb.Service) { s.Name = name }))
+
+			backend := tabletest.Backend("east", 1, "10.1.0."+address)
+			backend.Service = name
+			tabletest.Put(t, b.tables, b.tables.Backends, backend)
+			backends = append(backends, backend)
 		}
-		report(&api.Serving{Shares: map[string]float64{"east": 0.99, "west": 0.01}, Failing: []string{"west"}})
-		a.want("default/shop failed over to east: its backends in west are failing")
-		report(&api.Serving{Shares: map[string]float64{"west": 1}})
-		a.want("default/shop is served by west again after 1m0s")
+		a := b.start("node1")
+		a.want()
+
+		for _, backend := range backends {
+			tabletest.Remove(t, b.tables, b.tables.Backends, table.BackendKey(backend))
+		}
+		a.want("causeway-test-mine/shop is down: east has no ready backend")
+	})
+}
+
+// Gossip needs some seconds for a verdict, in which the tables show a dead peer's backends.
+func TestRestartedAgentWaitsForGossip(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		b := newBed(t, westFirst, "east", "west")
+		a := b.start("node1")
+		a.want()
+		b.setReachable("west", false)
+		a.wantKinds(api.EventPeerLost, api.EventFailover)
+		a.stop()
+
+		b.setReachable("west", true)
+		tabletest.Put(t, b.tables, b.tables.Reaches, identity.Reach{Cluster: "west", State: identity.ReachUnknown})
+		time.Sleep(time.Second)
+		a = b.start("node1")
+		a.read = 2
+		time.Sleep(3 * settleTime)
+
+		b.setReachable("west", false)
+		a.want()
+		a.wantTroubled("default/shop failed over to east: west is unreachable")
 	})
 }
 

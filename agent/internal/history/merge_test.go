@@ -38,7 +38,8 @@ func TestMerge(t *testing.T) {
 	} {
 		running := start.Add(-time.Hour)
 		var got []string
-		for _, e := range Merge([]NodeEvents{{"a", test.a, running}, {"b", test.b, running}}, start.Add(time.Hour)) {
+		all := []NodeEvents{{Node: "a", Events: test.a, Complete: running}, {Node: "b", Events: test.b, Complete: running}}
+		for _, e := range Merge(all, start.Add(time.Hour)) {
 			got = append(got, fmt.Sprint(e.At.Sub(start), " ", e.Describe()))
 		}
 		if !slices.Equal(got, test.want) {

@@ -27,9 +27,11 @@ import (
 	"causeway/clustermesh/table/tabletest"
 	"causeway/internal/companion"
 	"causeway/internal/l4"
+	"causeway/internal/problem"
 	"causeway/lb"
 	"causeway/lb/l7"
 	"causeway/lb/l7/state"
+	"causeway/observe/api"
 )
 
 // Environment variables that make the test binary run as a proxy.
@@ -478,5 +480,29 @@ func TestUpgrade(t *testing.T) {
 	}
 	if pid := next.serving(t); pid != third {
 		t.Errorf("process %d serves after a failed upgrade, want %d", pid, third)
+	}
+}
+
+func TestSilentProxyIsUnknown(t *testing.T) {
+	proc := &process{admin: adminClient{filepath.Join(t.TempDir(), "gone")}, lastResponse: time.Now().Add(time.Hour)}
+	proc.status.Failovers = []string{"west fails most requests"}
+	port := lb.PortKey{Service: lb.Name{Namespace: "shop", Name: "web"}}
+	v := View{
+		Proxies: &Proxies{role: podsRole, view: proxiesView{current: proc}},
+		Routes:  func() []lb.Route { return []lb.Route{{Port: port}} },
+	}
+	if got := v.Failovers(); len(got) != 1 || got[0].ID != problem.ClusterFailing {
+		t.Errorf("a current status gives the problems %v", got)
+	}
+
+	proc.lastResponse = time.Now().Add(-2 * maxStatusAge)
+	if got := v.Failovers(); len(got) != 1 || got[0].ID != problem.L7Proxy || !got[0].Since.Equal(proc.lastResponse) {
+		t.Errorf("an old status gives the problems %v", got)
+	}
+	if _, _, err := v.Report(false); err == nil {
+		t.Error("a proxy that does not respond has a report")
+	}
+	if got := v.Shares(false)[port]; got == nil || got.Code != api.CodeUnknown {
+		t.Errorf("a proxy that does not respond has the shares %v", got)
 	}
 }

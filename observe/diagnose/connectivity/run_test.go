@@ -34,7 +34,11 @@ type fake struct {
 	fails             func(f *fake, p probe.Probe) bool
 	deploy            func(context.Context) error
 
+	// rollout is how long its nodes take to enforce a policy.
+	rollout time.Duration
+
 	restricted, finished bool
+	enforcedAt           time.Time
 }
 
 func (f *fake) ips(pod int) []netip.Addr {
@@ -103,7 +107,21 @@ func (f *fake) Deploy(ctx context.Context, plan Plan) (Deployment, error) {
 
 func (f *fake) Restrict(context.Context) error {
 	f.restricted = true
+	f.enforcedAt = time.Now().Add(f.rollout)
 	return nil
+}
+
+func (f *fake) PolicyStatus(context.Context) (s api.PolicyStatus, _ error) {
+	if !f.restricted {
+		return s, nil
+	}
+
+	p := api.Policy{Namespace: "test", Name: PolicyName, Pending: time.Now().Before(f.enforcedAt)}
+	if p.Pending {
+		s.Waiting = []string{"node1"}
+	}
+	s.Policies = []api.Policy{p}
+	return s, nil
 }
 
 func (f *fake) Probe(_ context.Context, _ string, b probe.Batch) (results []probe.Result, _ error) {
@@ -137,6 +155,37 @@ func runMesh(ctx context.Context, skip []string, mesh ...*fake) (Report, error) 
 
 func failing(kind probe.Kind) func(*fake, probe.Probe) bool {
 	return func(_ *fake, p probe.Probe) bool { return p.Kind == kind }
+}
+
+func TestPolicyChecksWaitForEnforcement(t *testing.T) {
+	admitted := func(f *fake, p probe.Probe) bool { return p.Kind == probe.Denied && time.Now().Before(f.enforcedAt) }
+	for name, tt := range map[string]struct {
+		rollout time.Duration
+		fails   func(*fake, probe.Probe) bool
+		detail  string
+		atMost  time.Duration
+	}{
+		"slow nodes":                     {rollout: 3 * time.Minute, fails: admitted, atMost: 4 * time.Minute},
+		"a stuck node without probe pod": {rollout: time.Hour, atMost: time.Second},
+		"a stuck node": {
+			rollout: time.Hour, fails: admitted, atMost: 5 * time.Minute,
+			detail: "has not enforced the test's policy within 4m0s: node1",
+		},
+	} {
+		bubble.Test(t, func(t *testing.T) {
+			began := time.Now()
+			report, err := runMesh(t.Context(), nil,
+				&fake{name: "east", rollout: tt.rollout, fails: tt.fails}, &fake{name: "west", rollout: tt.rollout, fails: tt.fails})
+			if err != nil || report.OK != (tt.detail == "") || time.Since(began) > tt.atMost {
+				t.Fatalf("%s: after %s: %v, %+v", name, time.Since(began), err, report)
+			}
+			for _, r := range report.Results {
+				if r.Status == Failed && !strings.HasSuffix(r.Detail, tt.detail) {
+					t.Errorf("%s: %+v", name, r)
+				}
+			}
+		})
+	}
 }
 
 func TestFailuresNameTheirCheck(t *testing.T) {
