@@ -95,6 +95,10 @@ var outages = []struct {
 		o.working(o.otherNode(), "")
 		expired := newSignedPair(o.T, time.Now().Add(-time.Minute), inspectedName)
 		o.apply("east", expired.secret(o.name))
+
+		// It would otherwise be in the status of all later rows.
+		renewed := newSignedPair(o.T, time.Now().Add(time.Hour), inspectedName).secret(o.name)
+		o.Cleanup(func() { o.must(o.platform.apply(context.WithoutCancel(o.Context()), "east", []string{renewed})) })
 		o.behindGateway("protocol: HTTPS, tls: {certificateRefs: [{name: "+o.name+"}]}", o.name, trusting(expired))
 	}, is(causes.CertificateExpired)},
 	{"expired-origin", expiredOrigin, is(causes.CertificateExpired)},
