@@ -236,21 +236,6 @@ func (r *Recorder) pass(
 	return changes, examined, len(r.tracker.unsettled)+len(r.deferred) > 0
 }
 
-// openTroubles returns the events with which the proxies' findings would end, if nothing more
-// were heard of them.
-func (r *Recorder) openTroubles() (open []api.Event) {
-	for name, f := range r.findings {
-		s := r.tracker.subjects[key{Service: name.String()}]
-		if s != nil && s.Recorded.ByProxy && s.Recorded.Trouble() && !f.witnessed.IsZero() && len(open) < maxOtherEvents {
-			e := s.unknownSince(f.witnessed)
-			e.Late = false
-			e.Lasted = seconds(f.witnessed.Sub(cmp.Or(s.Began, s.Recorded.At)))
-			open = append(open, e)
-		}
-	}
-	return open
-}
-
 // Services returns the Services that are down, and then those that have failed over. Unlike
 // the events, it neither waits for a change to settle nor damps it.
 func (r *Recorder) Services() (all []api.Event) {

@@ -1,6 +1,7 @@
 package history
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -18,6 +19,35 @@ type span struct {
 
 // endsTrouble reports whether an event closes a Service's failover or outage.
 func endsTrouble(e api.Event) bool { return e.Kind == api.EventRecovered || e.Kind == api.EventUnknown }
+
+// openTroubles returns the events with which this node's part in each trouble would end, if
+// nothing more were heard of it. It needs r.mu.
+func (r *Recorder) openTroubles() (open []api.Event) {
+	until := map[key]time.Time{}
+	for k := range r.tracker.unsettled {
+		// Its end has yet to settle.
+		if is := r.tracker.subjects[k].Current; !is.Late {
+			until[k] = is.At
+		}
+	}
+	for name, f := range r.findings {
+		if k := (key{Service: name.String()}); f.witnessed.After(until[k]) {
+			until[k] = f.witnessed
+		}
+	}
+
+	for k, at := range until {
+		s := r.tracker.subjects[k]
+		if s == nil || !s.Recorded.ByProxy || !s.Recorded.Trouble() || len(open) == MaxEvents {
+			continue
+		}
+		open = append(open, api.Event{
+			At: at, Kind: api.EventUnknown, Service: k.Service, ByProxy: true,
+			Lasted: seconds(at.Sub(cmp.Or(s.Began, s.Recorded.At))),
+		})
+	}
+	return open
+}
 
 // spansOf returns the periods that the proxies vouch for, by Service.
 func spansOf(all []NodeEvents) map[string][]span {

@@ -216,7 +216,7 @@ func (s *subject) settle() (change, bool) {
 	}
 
 	if len(is.Doubted) > 0 {
-		c := change{Event: s.unknownSince(is.At)}
+		c := change{Event: s.unknown()}
 		s.Began = time.Time{}
 		return c, true
 	}
@@ -253,16 +253,16 @@ func (s *subject) settle() (change, bool) {
 	return c, true
 }
 
-// unknownSince returns the event that says that a Service's trouble lasted until a time,
-// and that nothing is known beyond it.
-func (s *subject) unknownSince(at time.Time) api.Event {
+// unknown returns the event that says that a Service's trouble lasted until its current
+// condition began, and that nothing is known beyond that.
+func (s *subject) unknown() api.Event {
 	is := s.Current
 	e := api.Event{
-		At: at, Kind: api.EventUnknown, Cluster: is.Cluster, Service: is.Service, Import: is.Import,
+		At: is.At, Kind: api.EventUnknown, Cluster: is.Cluster, Service: is.Service, Import: is.Import,
 		Reason: "the proxy has reported neither failures nor successes since", ByProxy: true, Late: is.Late,
 	}
 	if !s.Began.IsZero() && !is.Late {
-		e.Lasted = seconds(at.Sub(s.Began))
+		e.Lasted = seconds(is.At.Sub(s.Began))
 	}
 	return e
 }
