@@ -10,6 +10,10 @@ import (
 	"causeway/observe/api"
 )
 
+// doubtTime is how long a Service is unknown after the last requests that failed. The node may
+// never have a client of it again, so it is then judged like any Service without requests.
+const doubtTime = 10 * time.Minute
+
 // follower is told which Services a pass has examined.
 type follower struct {
 	touch func([]lb.Name)
@@ -70,8 +74,19 @@ func (r *Recorder) Settled(name lb.Name) (e api.Event, known bool) {
 		return api.Event{Kind: api.EventServiceDown}, true
 	case s == nil:
 		return api.Event{}, true
+	case s.inherited:
+		// Only this node can withdraw what its proxy has found, and it cannot confirm it yet.
+		byProxy := s.Current.ByProxy || r.doubts(s.Current)
+		return api.Event{Kind: api.EventUnknown, ByProxy: byProxy}, byProxy
 	case s.flapping:
 		return api.Event{Kind: api.EventFlapping, ByProxy: s.Recorded.ByProxy || s.Current.ByProxy}, true
+	case r.doubts(s.Current):
+		return api.Event{Kind: api.EventUnknown, ByProxy: true}, !unsettled
 	}
 	return s.Current.Event, !unsettled
+}
+
+// doubts reports whether the tables show no trouble, but a proxy did until lately.
+func (r *Recorder) doubts(c condition) bool {
+	return len(c.Doubted) > 0 && !c.Trouble() && r.cfg.Now().Sub(c.At) < doubtTime
 }

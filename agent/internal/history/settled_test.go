@@ -45,3 +45,23 @@ func TestSettledIsDampedLikeTheEvents(t *testing.T) {
 		want("when it is not global", "")
 	})
 }
+
+func TestSettledWithoutNewsFromTheProxy(t *testing.T) {
+	inOutage(t, func(_ *bed, a *agent, p *fakeProxy) {
+		want := func(when string, kind api.EventKind, byProxy bool) {
+			a.t.Helper()
+			e, known := a.Settled(lb.Name{Namespace: "default", Name: "shop"})
+			if !known || e.Kind != kind || e.ByProxy != byProxy {
+				a.t.Fatalf("%s: got %+v (known: %t), want %s", when, e, known, kind)
+			}
+		}
+		want("while requests fail", api.EventServiceDown, true)
+
+		p.set(func(w *proxyWorld) { w.silent = true })
+		time.Sleep(2 * maxAge)
+		want("with a silent proxy", api.EventUnknown, true)
+
+		time.Sleep(doubtTime)
+		want("much later", api.EventMoved, false)
+	})
+}

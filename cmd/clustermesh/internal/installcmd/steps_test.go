@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"causeway/cmd/clustermesh/internal/cli"
+	"causeway/cmd/clustermesh/internal/clitest"
 	"causeway/cmd/clustermesh/internal/render"
 	"causeway/k8s/install/progress"
 )
@@ -30,7 +30,7 @@ func reportExample(report func(progress.Step), flush func()) {
 
 func TestStagesFoldObjects(t *testing.T) {
 	var out bytes.Buffer
-	reportExample(installer{&cli.Console{Out: &out}}.reportStages(render.FormatTable, false))
+	reportExample(installer{&clitest.NewEnv(&out, &out, nil).Console}.reportStages(render.FormatTable, false))
 
 	const want = `created     70 objects
 configured  ConfigMap a
@@ -50,7 +50,7 @@ left        9 CustomResourceDefinitions  each: --purge deletes it
 func TestJSONAndDryRunListEachObject(t *testing.T) {
 	for format, dry := range map[render.Format]bool{render.FormatJSON: false, render.FormatTable: true} {
 		var out bytes.Buffer
-		reportExample(installer{&cli.Console{Out: &out}}.reportStages(format, dry))
+		reportExample(installer{&clitest.NewEnv(&out, &out, nil).Console}.reportStages(format, dry))
 		if n := strings.Count(out.String(), "Role r"); n != 70 {
 			t.Errorf("%s lists %d objects:\n%s", format, n, &out)
 		}
@@ -59,7 +59,7 @@ func TestJSONAndDryRunListEachObject(t *testing.T) {
 
 func TestHookPrintsOneLine(t *testing.T) {
 	var out bytes.Buffer
-	reportExample(installer{&cli.Console{Out: &out}}.reportInOneLine())
+	reportExample(installer{&clitest.NewEnv(&out, &out, nil).Console}.reportInOneLine())
 	if got := out.String(); strings.Count(got, "\n") != 1 || !strings.HasPrefix(got, "WARNING: node n (it is down). created 70 objects. ") {
 		t.Errorf("got %q", got)
 	}
