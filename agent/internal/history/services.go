@@ -138,7 +138,8 @@ func (r *Recorder) addDoubt(name lb.Name, next *condition, previous condition, d
 	}
 
 	next.Doubted = doubted
-	if !f.witnessed.IsZero() {
+	next.Late = f.witnessed.IsZero() // The last requests were before this agent's time.
+	if !next.Late {
 		next.At = slices.MaxFunc([]time.Time{f.witnessed, previous.At}, time.Time.Compare)
 	}
 }

@@ -118,7 +118,7 @@ func (t *tracker) observeCondition(k key, next condition, now time.Time) {
 		next.Late = s.Current.Late
 	} else {
 		next.Baseline = s.Recorded.Kind == "" && next.normal()
-		next.Late = (t.starting || s.inherited) && next.At.IsZero()
+		next.Late = next.Late || ((t.starting || s.inherited) && next.At.IsZero())
 		next.At = cmp.Or(next.At, now).UTC().Truncate(time.Millisecond)
 		s.count(now)
 	}

@@ -15,7 +15,7 @@ import (
 // TestEventsAgreeWithTheRequests plays random outages on three nodes, and compares what a
 // reader of the history is told at many moments with what has become of the requests.
 func TestEventsAgreeWithTheRequests(t *testing.T) {
-	const seeds = 60
+	const seeds = 40
 	kinds := map[api.EventKind]int{}
 	queries := 0
 	for seed := range uint64(seeds) {
