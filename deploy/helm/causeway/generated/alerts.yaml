@@ -88,15 +88,18 @@ groups:
       summary: "etcd of cluster {{ $labels.store_cluster }} is unreachable from {{ $labels.instance }}"
       action: "Restart etcd or check the network path. Until then, agents use its last known state"
   - alert: CausewayCertificateEnds
-    # The peering API certificate is valid for a day and renewed 8 hours before expiry.
+    # The peering API certificate is valid for a day and renewed 8 hours before expiry. The agent
+    # judges those of gateways, whose lifetimes differ.
     expr: >-
-      causeway_certificate_expiry_timestamp_seconds{certificate!="peering"} - time() < 7 * 24 * 3600
+      (causeway_certificate_expiry_timestamp_seconds{certificate!="peering"} - time() < 7 * 24 * 3600
+      unless causeway_certificate_expiring)
+      or (causeway_certificate_expiry_timestamp_seconds - time() and causeway_certificate_expiring == 1)
       or causeway_certificate_expiry_timestamp_seconds{certificate="peering"} - time() < 4 * 3600
     for: 1h
     labels: {severity: warning}
     annotations:
       summary: "Certificate {{ $labels.certificate }} of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
-      action: "Run clustermesh certs to see why renewal failed"
+      action: "Run clustermesh certs to see why renewal failed or, for a gateway's certificate, clustermesh gateway list"
   - alert: CausewayWorkloadCANotRenewed
     # An upstream CA is first asked when two thirds of the intermediate's lifetime remain.
     expr: count by (cluster) (causeway_workload_ca_renewal_failing == 1) > 0
