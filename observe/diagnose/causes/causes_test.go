@@ -178,7 +178,7 @@ func (s *scene) behindGateway(backend api.RouteBackend, expiry time.Time) {
 	s.Gateways = api.GatewayList{
 		Routes: []api.GatewayRoute{{ObjectRef: route, Backends: []api.RouteBackend{backend}}},
 		Gateways: []api.Gateway{{Listeners: []api.GatewayListener{{
-			Routes: []api.ObjectRef{route}, Certificates: []api.GatewayCertificate{{NotAfter: expiry}},
+			Routes: []api.ObjectRef{route}, Certificates: []api.GatewayCertificate{{NotBefore: expiry.Add(-2 * time.Hour), NotAfter: expiry}},
 		}}}},
 	}
 }
