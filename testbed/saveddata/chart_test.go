@@ -31,6 +31,18 @@ var intendedChanges = []struct{ why, old, now string }{
 	{why: "sums keep the external label cluster", old: "sum by (", now: "sum by (cluster, "},
 	{why: "maxima keep it too", old: "max by (", now: "max by (cluster, "},
 	{why: "and so does a count", old: "count(causeway_", now: "count by (cluster) (causeway_"},
+	{
+		why: "the agent judges the expiry of gateways' certificates",
+		old: `expr: causeway_certificate_expiry_timestamp_seconds{certificate!="peering"}
+        - time() < 7 * 24 * 3600`,
+		now: `expr: (causeway_certificate_expiry_timestamp_seconds{certificate!="peering"} - time() < 7 * 24 * 3600
+        unless causeway_certificate_expiring)
+        or (causeway_certificate_expiry_timestamp_seconds - time() and causeway_certificate_expiring == 1)`,
+	},
+	{
+		why: "another command lists those certificates",
+		old: "to see why renewal failed", now: "to see why renewal failed or, for a gateway's certificate, clustermesh gateway list",
+	},
 	{why: "the value masqueradePeers is gone", old: `"masqueradePeers":true,`},
 	{why: "agents have no setting masqueradePods", old: "\n    peering:\n      masqueradePods: true"},
 	{
