@@ -13,7 +13,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"causeway/observe/diagnose/connectivity"
+	"causeway/observe/api"
 )
 
 const (
@@ -32,7 +32,7 @@ const (
 )
 
 func isRun(ns corev1.Namespace) bool {
-	return strings.HasPrefix(ns.Name, connectivity.NamespacePrefix) && ns.Labels[labelRun] == ns.Name
+	return strings.HasPrefix(ns.Name, api.TestNamespacePrefix) && ns.Labels[labelRun] == ns.Name
 }
 
 func isKept(ns corev1.Namespace) bool { return ns.Annotations[annotationKeep] == "true" }

@@ -23,7 +23,6 @@ import (
 	"causeway/lb"
 	"causeway/lb/l7/state"
 	"causeway/observe/api"
-	"causeway/observe/diagnose/connectivity"
 )
 
 var clusterIDs = map[string]uint8{"east": 1, "west": 2, "north": 3}
@@ -430,7 +429,7 @@ func TestConnectivityTestLeavesNoEvents(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		b := newBed(t, nil)
 		var backends []lb.Backend
-		for _, namespace := range []string{connectivity.NewNamespace(), "causeway-test-mine"} {
+		for _, namespace := range []string{api.NewTestNamespace(), "causeway-test-mine"} {
 			name := lb.Name{Namespace: namespace, Name: "shop"}
 			address := fmt.Sprint(len(backends) + 20)
 			tabletest.Put(t, b.tables, b.tables.Services, tabletest.Shop("east", 1, "100.64.1."+address, func(s *lb.Service) { s.Name = name }))

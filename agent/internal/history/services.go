@@ -12,7 +12,6 @@ import (
 	"causeway/identity"
 	"causeway/lb"
 	"causeway/observe/api"
-	"causeway/observe/diagnose/connectivity"
 )
 
 // forgetAfter is how long a cluster counts as lost to a Service once it has no pods for it,
@@ -51,7 +50,7 @@ func (r *Recorder) isGlobal(read statedb.ReadTxn, name lb.Name) bool {
 	t := r.cfg.Tables
 	own, _, declared := t.Services.Get(read, t.Services.ByKey(r.cfg.Self.Cluster+"/"+name.String()))
 	return declared && own.Object.Global && !own.Object.InternalLocal && len(own.Object.Ports) > 0 &&
-		!connectivity.IsNamespace(name.Namespace)
+		!api.IsTestNamespace(name.Namespace)
 }
 
 func (r *Recorder) observeService(read statedb.ReadTxn, name lb.Name, now time.Time) {

@@ -112,7 +112,7 @@ func testConnectivity(e *cli.Env, cmd *cobra.Command, f connectivityFlags) error
 	if len(f.Clusters) < 2 {
 		return errors.New("fewer than two of the kubeconfig's clusters have Causeway installed")
 	}
-	f.Namespace = connectivity.NewNamespace()
+	f.Namespace = api.NewTestNamespace()
 	f.Progress = func(text string) { fmt.Fprintln(e.Err, render.Printable(text)) }
 	f.Result = func(connectivity.Result) {}
 	p := e.Printer()
