@@ -126,6 +126,7 @@ func wire(r *runner, cfg Config, log *slog.Logger, clock wallclock.Clock, tables
 	// Restore the history of events, buffer flow records, and export them.
 	history := start(r, &historyPart{
 		cfg: cfg, log: log, clock: clock, tables: tables, balancer: services.balancer, kubernetes: kubernetes.source,
+		store: etcd.client, certificates: gatewayRows.certificates,
 	})
 	flows := start(r, &flowsPart{
 		cfg: cfg, tables: tables, channels: stores.channels, node: node.info, claims: node.claims,
@@ -204,13 +205,16 @@ func wire(r *runner, cfg Config, log *slog.Logger, clock wallclock.Clock, tables
 		cfg: cfg, transit: transit.client, own: node.own, balancer: services.balancer, kubernetes: kubernetes.source,
 		setNodeMarks: gatewayPath.setNode, gossip: gossip.member,
 	})
+	serviceStates := start(r, &serviceStatesPart{
+		cfg: cfg, log: log, tables: tables, store: etcd.client, history: history.recorder, kubernetes: kubernetes.source,
+	})
 	export := start(r, &exportPart{
 		cfg: cfg, log: log, tables: tables, boot: boot, nodeAPI: credentials.nodeAPI, store: etcd.client,
 		channels: stores.channels, node: node.info, own: node.own, external: node.external,
 		gatewayRows: gatewayRows.rows, balancer: services.balancer, kubernetes: kubernetes.source,
 		kubernetesSynced: kubernetes.synced, handoverUnfinished: handover.unfinished, policies: policies.enforcer,
 		removeDeletedNodes: departed.removeDeleted, gossip: gossip.member, publishNews: gossip.publishNews,
-		exportSettled: &gossip.exportSettled,
+		exportSettled: &gossip.exportSettled, serviceStates: serviceStates.publisher,
 	})
 	r.problems.Register(gatewayObjects.problems, probes.problems, gossip.problems)
 	pathCheck := start(r, &pathCheckPart{
@@ -252,6 +256,7 @@ func wire(r *runner, cfg Config, log *slog.Logger, clock wallclock.Clock, tables
 	start(r, &gatewayAPIPart{
 		cfg: cfg, tables: tables, gatewayObjects: gatewayObjects.objects, gatewayRows: gatewayRows.rows,
 		gatewayPath: gatewayPath.path, policies: policies.enforcer, gatewayOutage: gatewayProxy.outage,
+		certificates: gatewayRows.certificates,
 	})
 	l7Proxy := start(r, &l7ProxyPart{
 		cfg: cfg, log: log, tables: tables, proxyGroup: companions.proxy, bpf: datapath.bpf, node: node.info,

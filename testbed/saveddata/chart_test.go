@@ -20,6 +20,29 @@ const chartDir = "../../deploy/helm/causeway"
 // saved YAML, and must match in at least one example. Empty the list when the next
 // release is saved.
 var intendedChanges = []struct{ why, old, now string }{
+	{why: "a node's cluster is node_cluster", old: "max by (cluster)", now: "max by (node_cluster)"},
+	{why: "so it is in a summary", old: "agents in cluster {{ $labels.cluster", now: "agents in cluster {{ $labels.node_cluster"},
+	{
+		why: "and for unreachable nodes",
+		old: "live nodes of cluster\n          {{ $labels.cluster", now: "live nodes of cluster\n          {{ $labels.node_cluster",
+	},
+	{why: "an etcd's cluster is store_cluster", old: "etcd of cluster {{ $labels.cluster", now: "etcd of cluster {{ $labels.store_cluster"},
+	{why: "a peer is peer_cluster", old: "$labels.cluster", now: "$labels.peer_cluster"},
+	{why: "sums keep the external label cluster", old: "sum by (", now: "sum by (cluster, "},
+	{why: "maxima keep it too", old: "max by (", now: "max by (cluster, "},
+	{why: "and so does a count", old: "count(causeway_", now: "count by (cluster) (causeway_"},
+	{
+		why: "the agent judges the expiry of gateways' certificates",
+		old: `expr: causeway_certificate_expiry_timestamp_seconds{certificate!="peering"}
+        - time() < 7 * 24 * 3600`,
+		now: `expr: (causeway_certificate_expiry_timestamp_seconds{certificate!="peering"} - time() < 7 * 24 * 3600
+        unless causeway_certificate_expiring)
+        or (causeway_certificate_expiry_timestamp_seconds - time() and causeway_certificate_expiring == 1)`,
+	},
+	{
+		why: "another command lists those certificates",
+		old: "to see why renewal failed", now: "to see why renewal failed or, for a gateway's certificate, clustermesh gateway list",
+	},
 	{why: "the value masqueradePeers is gone", old: `"masqueradePeers":true,`},
 	{why: "agents have no setting masqueradePods", old: "\n    peering:\n      masqueradePods: true"},
 	{

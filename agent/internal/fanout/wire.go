@@ -74,6 +74,8 @@ type message struct {
 	Change *api.Event `json:"change,omitempty"`
 	// Part is a piece of the JSON document that answers a poll.
 	Part []byte `json:"part,omitempty"`
+	// Open is a Service's trouble that a node's proxy still sees.
+	Open *api.Event `json:"open,omitempty"`
 }
 
 func stateMessage(state flow.NodeState) message {
