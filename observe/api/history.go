@@ -65,6 +65,8 @@ type Event struct {
 	Lasted int64 `json:"lastedSeconds,omitempty"`
 	// ByProxy is true if only a node's L7 proxy saw the change.
 	ByProxy bool `json:"byProxy,omitempty"`
+	// Removed is true for an outage that no event ends, because its Service or peer was removed.
+	Removed bool `json:"removed,omitempty"`
 	// Late is true if the change happened before At, while the agent was not running.
 	Late bool `json:"late,omitempty"`
 	// OnlyAt names the one node that saw the change, if others of its cluster did not.

@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// PathServiceSummary returns a ServiceSummary: GET [?detail=NAMESPACE/NAME].
+// PathServiceSummary returns a ServiceSummary: GET [?detail=NAMESPACE/NAME][&others=true].
 const PathServiceSummary = PathServices + "/summary"
 
 // ServiceSummary lists the global services with backend counts in place of
@@ -16,6 +16,8 @@ type ServiceSummary struct {
 	Global []GlobalService `json:"global"`
 	// Detail is the one service that was requested in full, if it exists.
 	Detail *Service `json:"detail,omitempty"`
+	// Others has the NAMESPACE/NAME of each service that is not global, if that was requested.
+	Others []string `json:"others,omitzero"`
 }
 
 // GlobalService is one entry of a ServiceSummary.

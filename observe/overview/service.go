@@ -54,6 +54,17 @@ func Summarize(services []api.Service, detail string) *api.ServiceSummary {
 	return summary
 }
 
+// NotGlobal returns the names of the declared services that [Summarize] leaves out. It is never nil.
+func NotGlobal(services []api.Service) []string {
+	names := []string{}
+	for _, s := range services {
+		if len(s.Declared) > 0 && !slices.ContainsFunc(s.Declared, func(d lb.Service) bool { return d.Global }) {
+			names = append(names, s.Name.String())
+		}
+	}
+	return names
+}
+
 // globalServices merges several agents' summaries. Agents differ only briefly,
 // so the first entry for a service wins.
 func globalServices(all []api.GlobalService) []Service {

@@ -59,11 +59,15 @@ func TestBrowserFlows(t *testing.T) {
 
 	p.Click(".expand")
 	p.WaitText(".details:not([hidden])", "Destination's node")
-	p.WaitText("#pause", "Resume")
+	p.WaitText("#paused", "The flows are paused")
 	m.send(few[3])
 	await(t, base+"/flows?namespace=ops&to-workload=audit", "sent, never arrived")
-	p.Eval(`window.refreshes = 0, document.addEventListener("refreshed", () => window.refreshes++)`)
-	p.Wait("window.refreshes > 3")
+	awaitRefreshes(p)
+	want(t, p, rows, "3")
+	p.Click("#pause")
+	p.Click(".expand")
+	p.WaitText("#paused", "This page is paused")
+	awaitRefreshes(p)
 	want(t, p, rows, "3")
 	p.Click("#pause")
 	p.Wait(rows + " === 4")
@@ -139,9 +143,9 @@ func TestBrowserFlowKeepsTheFocus(t *testing.T) {
 	p.Wait(`document.querySelector(".flow")`)
 	p.Eval(`document.querySelector(".filters summary").focus()`)
 	p.Type("\t")
-	p.WaitText("#pause", "Resume")
+	p.WaitText("#paused", "The flows are paused")
 	p.Eval(`document.querySelector("[name=namespace]").focus()`)
-	p.WaitText("#pause", "Pause")
+	p.Wait(`!document.getElementById("paused").textContent`)
 }
 
 func TestBrowserHostileNames(t *testing.T) {
@@ -220,6 +224,7 @@ func TestBrowserThemesAndNarrowWindows(t *testing.T) {
 		p.Eval(`document.querySelectorAll("details").forEach((d) => { d.open = true })`)
 		want(t, p, "document.documentElement.scrollWidth <= innerWidth", "true")
 		want(t, p, outOfSight, "")
+		p.WantReadable()
 		for _, scheme := range []string{"light", "dark"} {
 			p.Prefer(scheme)
 			want(t, p, lowContrast, "")

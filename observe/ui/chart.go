@@ -56,28 +56,52 @@ func (a timeAxis) ticks() (ticks []tick) {
 // mark is a numbered line at the time of some events.
 type mark struct {
 	Number int
-	X      float64
-	Tone   tone
-	Title  string
+	// NumberX differs from X where numbers would overlap.
+	X, NumberX float64
+	Tone       tone
+	Title      string
 }
 
 // markDistance is the percentage of a phone's chart that a mark's number takes.
 const markDistance = 6
 
-// marks numbers rows, which have the latest first. Rows that are too close for
-// marks of their own share the number and the position of the earliest.
+// marks numbers rows, which have the latest first. Rows that are close together share the
+// number and the position of the earliest, but an outage and a recovery never do.
 func (a timeAxis) marks(rows []eventRow) (marks []mark) {
 	for i := range slices.Backward(rows) {
 		row := &rows[i]
-		if x := a.x(row.At); len(marks) == 0 || x-marks[len(marks)-1].X >= markDistance {
+		if x := a.x(row.At); len(marks) == 0 || !marks[len(marks)-1].takes(x, row.Tone) {
 			marks = append(marks, mark{Number: len(marks) + 1, X: x, Tone: row.Tone})
 		}
 
 		m := &marks[len(marks)-1]
+		if row.Tone == bad {
+			m.Tone = bad
+		}
 		m.Title = strings.TrimSpace(m.Title + "\n" + timeOfDay(row.At) + " " + row.Subject.Name + row.Rest)
 		row.Mark = m.Number
 	}
+
+	spreadNumbers(marks)
 	return marks
+}
+
+// takes reports whether a later event can share the mark.
+func (m mark) takes(x float64, t tone) bool {
+	trouble := func(t tone) bool { return t == bad || t == warn }
+	return x-m.X < markDistance && (t == m.Tone || (trouble(t) && trouble(m.Tone)))
+}
+
+// spreadNumbers moves numbers that would overlap to the left, away from the latest, and
+// back to the right where they would leave the chart.
+func spreadNumbers(marks []mark) {
+	distance := min(markDistance, math.Floor(100/float64(len(marks))))
+
+	limit := 100.0
+	for i, m := range slices.Backward(marks) {
+		marks[i].NumberX = max(min(m.X, limit), float64(i)*distance)
+		limit = math.Round(100*(marks[i].NumberX-distance)) / 100
+	}
 }
 
 // layer is one color of a chart, with a rate for each step.

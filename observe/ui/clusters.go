@@ -6,12 +6,14 @@ import (
 	"math"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"causeway/identity"
 	"causeway/observe/api"
 	"causeway/observe/flow"
 	"causeway/observe/overview"
+	"causeway/observe/ui/internal/servicemap"
 )
 
 type clusterCard struct {
@@ -126,7 +128,7 @@ type linkRow struct {
 // lossThreshold is the percentage at which agents report packet-loss.
 const lossThreshold = 2
 
-// linkRows returns the measured links, the worst first.
+// linkRows returns the measured links and those that peers report as broken, the worst first.
 func (m *mesh) linkRows(g flow.Graph) (rows []linkRow) {
 	bytes := map[[2]string]uint64{}
 	for _, e := range g.Edges {
@@ -142,6 +144,9 @@ func (m *mesh) linkRows(g flow.Graph) (rows []linkRow) {
 				}
 			}
 			if len(directions) == 0 {
+				if row, ok := m.reportedLink(a.Name, b.Name); ok {
+					rows = append(rows, row)
+				}
 				continue
 			}
 			row := linkOf(directions)
@@ -161,6 +166,20 @@ func (m *mesh) linkRows(g flow.Graph) (rows []linkRow) {
 	}
 	rank := map[tone]int{bad: 0, warn: 1, good: 2}
 	slices.SortStableFunc(rows, func(a, b linkRow) int { return cmp.Compare(rank[a.Tone], rank[b.Tone]) })
+	return rows
+}
+
+// unmeasuredLinks returns the pairs of clusters of which neither is queried, and that known lacks.
+// They may or may not be connected.
+func (m *mesh) unmeasuredLinks(known []linkRow) (rows []linkRow) {
+	unqueried := m.unqueried()
+	for i, a := range unqueried {
+		for _, b := range unqueried[i+1:] {
+			if !slices.ContainsFunc(known, func(l linkRow) bool { return l.A.Name == a && l.B.Name == b }) {
+				rows = append(rows, linkRow{A: m.tag(a), B: m.tag(b), State: "unknown", Tone: idle})
+			}
+		}
+	}
 	return rows
 }
 
@@ -233,6 +252,7 @@ type topology struct {
 type topologyCluster struct {
 	clusterCard
 	X, Y, LabelY int
+	Label        string
 	// Up is the percentage of nodes that are up.
 	Up int
 }
@@ -250,6 +270,7 @@ func topologyOf(clusters []clusterCard, links []linkRow) *topology {
 		return nil
 	}
 	t := &topology{}
+	labels := topologyLabels(clusters)
 	byName := map[string]topologyCluster{}
 	for i, c := range clusters {
 		angle := 2*math.Pi*float64(i)/float64(n) - math.Pi/2
@@ -261,6 +282,7 @@ func topologyOf(clusters []clusterCard, links []linkRow) *topology {
 		case 3:
 			at.Y = []int{58, 196, 196}[i]
 		}
+		at.Label = labels[c.Name]
 		at.LabelY = at.Y + 44
 		if at.Y < 110 {
 			at.LabelY = at.Y - 35
@@ -278,4 +300,36 @@ func topologyOf(clusters []clusterCard, links []linkRow) *topology {
 		t.Links = append(t.Links, line)
 	}
 	return t
+}
+
+// topologyLabels shortens the clusters' names. Long ones lose what they all start with, such as
+// "production-", and then their middle.
+func topologyLabels(clusters []clusterCard) map[string]string {
+	const maxLabel = 14
+
+	var long []string
+	for _, c := range clusters {
+		if len(c.Name) > maxLabel {
+			long = append(long, c.Name)
+		}
+	}
+	prefix := ""
+	if len(long) > 1 {
+		for word := range strings.SplitAfterSeq(long[0], "-") {
+			if slices.ContainsFunc(long, func(name string) bool { return !strings.HasPrefix(name[:len(name)-1], prefix+word) }) {
+				break
+			}
+			prefix += word
+		}
+	}
+
+	labels := map[string]string{}
+	for _, c := range clusters {
+		label := c.Name
+		if prefix != "" && len(label) > maxLabel {
+			label = "…" + label[len(prefix):]
+		}
+		labels[c.Name] = servicemap.Shorten(label, maxLabel)
+	}
+	return labels
 }

@@ -55,14 +55,18 @@ type eventRow struct {
 // subject is what an event is about. Only a Service has a Link.
 type subject struct{ Name, Link string }
 
-// timeline returns the events of a period, without those of other Services if one is named.
-func (s *server) timeline(r *request, service string, since time.Duration, limit int) timeline {
+// histories returns each view's events of a period, without those of other Services if one is named.
+func (s *server) histories(r *request, service string, since time.Duration) []result[*api.History] {
 	q := api.HistoryQuery{Scope: flow.Mesh, Since: since, Service: service}
-	results := each(r.mesh.views, func(v view) result[*api.History] {
+	return each(r.mesh.views, func(v view) result[*api.History] {
 		return detail(s, r, v, []string{"history", service}, historyAge,
 			func(ctx context.Context, c *api.Client) (*api.History, error) { return c.History(ctx, q) })
 	})
+}
 
+// timeline merges the result of histories.
+func (s *server) timeline(r *request, service string, since time.Duration, limit int) timeline {
+	results := s.histories(r, service, since)
 	events, gaps := r.mesh.mergeHistories(results)
 	if service != "" { // The agents add the ServiceImport of that name, which has its own page.
 		events = slices.DeleteFunc(events, func(e api.Event) bool { return e.Service != "" && e.Service != service })
@@ -159,6 +163,9 @@ func (m *mesh) eventRows(events []api.Event) []eventRow {
 	bySubject := map[subject][]int{} // indexes of seen
 	for _, e := range events {
 		row := m.eventRow(e)
+		if e.Trouble() {
+			bySubject[row.Subject] = sinceRecovery(seen, bySubject[row.Subject])
+		}
 		i := slices.IndexFunc(bySubject[row.Subject], func(i int) bool {
 			return seen[i].sameChange(row) && !slices.Contains(seen[i].SeenBy, row.SeenBy[0])
 		})
@@ -185,6 +192,17 @@ func (m *mesh) eventRows(events []api.Event) []eventRow {
 		}
 	}
 	return rows
+}
+
+// sinceRecovery drops the indexes of the outages that a recovery follows. A new outage must not
+// join the row of one, where it would seem to have ended.
+func sinceRecovery(rows []eventRow, indexes []int) []int {
+	for n, i := range slices.Backward(indexes) {
+		if rows[i].Tone == good {
+			return indexes[n:]
+		}
+	}
+	return indexes
 }
 
 func (r eventRow) sameChange(o eventRow) bool {

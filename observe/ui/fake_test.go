@@ -11,6 +11,7 @@ import (
 	"net/http/httptest"
 	"net/netip"
 	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -39,6 +40,13 @@ type fakeMesh struct {
 	// troubled is each cluster's Status.Services. Every agent knows all events and series.
 	troubled, events []api.Event
 	series           flow.Graph
+	// charted is the Service of series, and silent the clusters whose events are missing.
+	charted string
+	silent  []flow.NodeState
+	// more are the Services beyond the shop's.
+	more []serviceSpec
+	// listsNoOthers makes the agents ignore the request for the Services that are not global.
+	listsNoOthers bool
 	// outageBegan is when every dead cluster was lost.
 	outageBegan time.Time
 	// gateways are east's.
@@ -47,7 +55,7 @@ type fakeMesh struct {
 }
 
 func newMesh(t *testing.T) *fakeMesh {
-	m := &fakeMesh{t: t, stores: map[string]*flow.Store{}, dead: map[string]bool{}, port: 30000}
+	m := &fakeMesh{t: t, stores: map[string]*flow.Store{}, dead: map[string]bool{}, port: 30000, charted: "shop/cart"}
 	m.outageBegan = time.Now().Add(-5 * time.Minute)
 	for _, c := range shopClusters {
 		m.stores[c] = flow.NewStore(flow.StoreConfig{Node: c + "/node1", Capacity: 16384})
@@ -59,6 +67,25 @@ func (m *fakeMesh) kill(cluster string, dead bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.dead[cluster] = dead
+}
+
+// change edits the mesh while its agents are being queried.
+func (m *fakeMesh) change(edit func()) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	edit()
+}
+
+func (m *fakeMesh) record(events ...api.Event) {
+	m.change(func() { m.events = append(m.events, events...) })
+}
+
+func (m *fakeMesh) history(r *http.Request) (api.History, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	since, err := time.ParseDuration(r.FormValue("since"))
+	events := slices.DeleteFunc(slices.Clone(m.events), func(e api.Event) bool { return since > 0 && time.Since(e.At) > since })
+	return api.History{Events: events, Missing: m.silent}, err
 }
 
 func (m *fakeMesh) isDead(cluster string) bool {
@@ -100,19 +127,22 @@ func (m *fakeMesh) status(cluster string) *api.Status {
 	return s
 }
 
+// serviceSpec describes a Service that all clusters declare.
+type serviceSpec struct {
+	name      string
+	affinity  lb.Affinity
+	l7, local bool
+	backends  [3]int
+}
+
 func (m *fakeMesh) services(cluster string) (all []api.Service) {
-	for i, spec := range []struct {
-		name     string
-		affinity lb.Affinity
-		l7       bool
-		backends [3]int
-	}{
-		{"cart", lb.AffinityLocal, false, [3]int{2, 0, 2}},
-		{"catalog", lb.AffinityNone, true, [3]int{3, 2, 3}},
-		{"checkout", lb.AffinityNone, true, [3]int{2, 0, 0}},
-		{"search", lb.AffinityNone, false, [3]int{0, 0, 4}},
-	} {
-		s := api.Service{Name: lb.Name{Namespace: "shop", Name: spec.name}, Frontends: []api.Frontend{{Affinity: spec.affinity}}}
+	for i, spec := range append([]serviceSpec{
+		{name: "shop/cart", affinity: lb.AffinityLocal, backends: [3]int{2, 0, 2}},
+		{name: "shop/catalog", affinity: lb.AffinityNone, l7: true, backends: [3]int{3, 2, 3}},
+		{name: "shop/checkout", affinity: lb.AffinityNone, l7: true, backends: [3]int{2, 0, 0}},
+		{name: "shop/search", affinity: lb.AffinityNone, backends: [3]int{0, 0, 4}},
+	}, m.more...) {
+		s := api.Service{Name: lb.ParseName(spec.name), Frontends: []api.Frontend{{Affinity: spec.affinity}}}
 		annotations := map[string]string{lb.AnnotationGlobal: "true", lb.AnnotationAffinity: string(spec.affinity)}
 		if spec.l7 {
 			s.Routes = []lb.Route{{}}
@@ -120,7 +150,8 @@ func (m *fakeMesh) services(cluster string) (all []api.Service) {
 		}
 		for j, c := range shopClusters {
 			s.Declared = append(s.Declared, lb.Service{
-				Cluster: c, Name: s.Name, Global: true, Shared: true, Annotations: annotations, Selector: map[string]string{"app": spec.name},
+				Cluster: c, Name: s.Name, Global: !spec.local, Shared: true, Annotations: annotations,
+				Selector:   map[string]string{"app": s.Name.Name},
 				ClusterIPs: []netip.Addr{netip.AddrFrom4([4]byte{100, 64, byte(j), byte(i + 1)})},
 				Ports:      []lb.ServicePort{{Name: "http", Protocol: l4.TCP, Port: 80, TargetPort: 8080}},
 			})
@@ -128,7 +159,7 @@ func (m *fakeMesh) services(cluster string) (all []api.Service) {
 				b := lb.Target{Cluster: c, Node: fmt.Sprint("node", n+1), Local: c == cluster, Quarantined: m.isDead(c), NodeDown: m.isDead(c),
 					Address: netip.AddrFrom4([4]byte{10, byte(j + 1), byte(n), byte(i + 2)})}
 				s.Backends = append(s.Backends,
-					api.Backend{Target: b, Pod: fmt.Sprintf("%s-7d9f6c5b8d-%c%d", spec.name, c[0], n)})
+					api.Backend{Target: b, Pod: fmt.Sprintf("%s-7d9f6c5b8d-%c%d", s.Name.Name, c[0], n)})
 			}
 		}
 		all = append(all, s)
@@ -150,9 +181,13 @@ func (m *fakeMesh) handle(cluster string, r *http.Request) (any, error) {
 	case path == api.PathStatus:
 		return m.status(cluster), nil
 	case path == api.PathServiceSummary:
-		return overview.Summarize(m.services(cluster), r.FormValue("detail")), nil
+		summary := overview.Summarize(m.services(cluster), r.FormValue("detail"))
+		if r.FormValue("others") == "true" && !m.listsNoOthers {
+			summary.Others = overview.NotGlobal(m.services(cluster))
+		}
+		return summary, nil
 	case path == api.PathHistory:
-		return api.History{Events: m.events}, nil
+		return m.history(r)
 	case path == api.PathGateways && cluster == "east":
 		return m.gateways, nil
 	case path == api.PathGateways:
@@ -260,7 +295,7 @@ func (f fanOut) Graph(ctx context.Context, scope flow.Scope, window time.Duratio
 func (f fanOut) ServiceGraph(_ context.Context, _ flow.Scope, service string) (flow.Graph, error) {
 	var g flow.Graph
 	for _, s := range f.m.series.Series {
-		if service == "shop/cart" && (s.From == f.cluster || s.To == f.cluster) {
+		if service == f.m.charted && (s.From == f.cluster || s.To == f.cluster) {
 			g.Series = append(g.Series, s)
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"causeway/identity"
+	"causeway/lb"
 	"causeway/lb/outcome"
 	"causeway/observe/flow"
 	"causeway/observe/flow/flowjoin"
@@ -35,7 +36,7 @@ var endFields = []filterField{
 
 var filterFields = func() []filterField {
 	all := slices.Concat(endFields[:3], []filterField{
-		{Name: "service", Label: "Service", Hint: "namespace/name"},
+		{Name: "service", Label: "Service", Hint: "[namespace/]name"},
 		{Name: "verdict", Label: "Verdict", Options: []string{"forwarded", "dropped", "audited", "redirected"}},
 		{Name: "failure", Label: "Failure", Options: failureNames()},
 		{Name: "kind", Label: "Kind", Options: []string{"connection", "request", "dns", "policy", "drop"}},
@@ -83,8 +84,18 @@ func stateNames() (names []string) {
 type selection struct {
 	key   string
 	query flowjoin.Query
-	// services are matched exactly, after the query has matched them by prefix.
+	// services are matched exactly, after the query has matched them by prefix. One
+	// that starts with the slash is in any namespace.
 	services []string
+}
+
+// includes reports whether the selection has a Service, or its ServiceImport.
+func (s selection) includes(service lb.Name) bool {
+	return slices.ContainsFunc(s.services, func(wanted string) bool {
+		name := lb.ParseName(wanted)
+		sameName := service.Name == name.Name || service.Name == name.Name+lb.ImportSuffix
+		return sameName && (name.Namespace == "" || name.Namespace == service.Namespace)
+	})
 }
 
 // parseFilters combines different parameters with AND, and repeated ones with
@@ -96,8 +107,15 @@ func parseFilters(q url.Values) (selection, error) {
 	if err := checkFilters(q); err != nil {
 		return selection{}, err
 	}
+	var services []string
+	for _, name := range q["service"] {
+		if !strings.Contains(name, "/") {
+			name = "/" + name
+		}
+		services = append(services, name)
+	}
 	f := flow.Filter{
-		Services: q["service"], Kinds: convert[flow.Kind](q["kind"]), Verdicts: convert[flow.Verdict](q["verdict"]),
+		Services: services, Kinds: convert[flow.Kind](q["kind"]), Verdicts: convert[flow.Verdict](q["verdict"]),
 		Protocols: q["protocol"], Nodes: q["node"], Reasons: q["reason"], Policies: q["policy"], Statuses: q["http-status"],
 		Methods: q["http-method"], Paths: q["http-path"], Queries: q["dns-query"], TraceIDs: q["trace-id"],
 		Failures: convert[outcome.Failure](q["failure"]), Routes: q["route"],
@@ -110,7 +128,7 @@ func parseFilters(q url.Values) (selection, error) {
 		}
 		ports = append(ports, uint16(port))
 	}
-	s := selection{key: q.Encode(), services: q["service"]}
+	s := selection{key: q.Encode(), services: services}
 	s.query.Scope, s.query.States = flow.Mesh, convert[flow.State](q["state"])
 	for _, either := range []string{"from-", "to-"} {
 		f.Source, f.Destination = endFilter(q, "from-", either), endFilter(q, "to-", either)
@@ -152,11 +170,11 @@ func checkFilters(q url.Values) error {
 }
 
 func checkFilterValue(name, value string) error {
-	switch namespace, rest, _ := strings.Cut(value, "/"); {
+	switch {
 	case name == "state" && !slices.Contains(stateNames(), value):
 		return fmt.Errorf("want one of %s", strings.Join(stateNames(), ", "))
-	case name == "service" && (namespace == "" || rest == ""):
-		return errors.New("want NAMESPACE/NAME")
+	case name == "service" && strings.HasSuffix(value, "/"):
+		return errors.New("want NAME or NAMESPACE/NAME")
 	case (strings.HasSuffix(name, "namespace") || strings.HasSuffix(name, "pod")) && strings.Contains(value, "/"):
 		return errors.New("want a name without a slash; namespace and pod are separate filters")
 	}
@@ -210,6 +228,8 @@ func convert[T ~string](values []string) (out []T) {
 type filterForm struct {
 	Primary, More []filterInput
 	Chips         []filterChip
+	// Error says why the filters are invalid.
+	Error string
 }
 
 type filterInput struct {

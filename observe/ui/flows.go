@@ -3,10 +3,10 @@ package ui
 import (
 	"context"
 	"fmt"
+	"net/http"
 	"slices"
 	"time"
 
-	"causeway/lb"
 	"causeway/observe/flow"
 	"causeway/observe/flow/flowjoin"
 )
@@ -36,7 +36,10 @@ type flowsView struct {
 func (s *server) flowsPage(r *request) (*page, error) {
 	sel, err := parseFilters(r.query)
 	if err != nil {
-		return nil, err
+		// The form keeps what was typed, so that it can be corrected.
+		form := formOf(r.query)
+		form.Error = err.Error()
+		return &page{template: "flows", status: http.StatusBadRequest, Title: "Flows", Section: "flows", Data: flowsView{Form: form}}, nil
 	}
 	table, notices := s.flowTable(r, sel, maxRows)
 	return &page{template: "flows", Title: "Flows", Section: "flows", Every: time.Second, Notices: notices, Data: flowsView{formOf(r.query), table}}, nil
@@ -79,9 +82,7 @@ func fetchFlows(ctx context.Context, m *mesh, sel selection, rows int) (list flo
 			list.add(item.Item)
 			return nil
 		}
-		if len(sel.services) == 0 || (service != nil && slices.ContainsFunc(sel.services, func(name string) bool {
-			return name == service.Name.String() || name+lb.ImportSuffix == service.Name.String()
-		})) {
+		if len(sel.services) == 0 || (service != nil && sel.includes(service.Name)) {
 			list.items = append(list.items, item)
 		}
 		return nil

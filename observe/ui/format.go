@@ -18,6 +18,7 @@ import (
 var templateFuncs = template.FuncMap{
 	"ago":    ago,
 	"clip":   clip,
+	"id":     elementID,
 	"join":   strings.Join,
 	"link":   link,
 	"plural": plural[int],

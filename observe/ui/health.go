@@ -51,6 +51,8 @@ type problemCard struct {
 	// nothing but denials.
 	subject string
 	denials bool
+	// others is the number of problems for which the card stands, beyond one.
+	others int
 }
 
 type problemMessage struct {
@@ -118,6 +120,9 @@ func (h *health) setTitle(m *mesh, clusters []clusterCard, services serviceTable
 	case traffic.window > 0:
 		h.Subtitle += " · traffic of the last " + period(traffic.window)
 	}
+	if len(m.peers.unknown) > 0 {
+		h.Subtitle += " · no report from " + some(m.peers.unknown)
+	}
 	switch {
 	case m.stale && len(m.views) == 0:
 		h.Tone = idle
@@ -138,20 +143,27 @@ func (h *health) setTitle(m *mesh, clusters []clusterCard, services serviceTable
 	case len(h.Problems) > 0 && !slices.ContainsFunc(h.Problems, func(p *problemCard) bool { return p.subject == "" }):
 		h.Tone, h.Title = h.Problems[0].Tone, trafficTitle(h.Problems)
 	case len(h.Problems) > 0 && h.Problems[0].Tone == bad:
-		h.Tone, h.Title = bad, "The mesh has "+plural(len(h.Problems), "problem")
+		h.Tone, h.Title = bad, "The mesh has "+plural(countProblems(h.Problems), "problem")
 	case len(h.Problems) > 0 || degraded || slices.ContainsFunc(m.all, func(v view) bool { return v.err != nil }):
 		h.Tone = warn
 		h.Title = "The mesh is degraded"
 	case traffic.loading:
 		h.Tone = idle
 		h.Title = "The clusters are up"
-	case traffic.unchecked != "":
+	case traffic.unchecked != "" || len(m.peers.unknown) > 0:
 		h.Tone = info
 		h.Title = "The clusters are up"
 	default:
 		h.Tone = good
 		h.Title = "The mesh is healthy"
 	}
+}
+
+func countProblems(cards []*problemCard) (n int) {
+	for _, p := range cards {
+		n += 1 + p.others
+	}
+	return n
 }
 
 // trafficTitle names the failures, or else the denials.
@@ -185,8 +197,11 @@ func (p *problemCard) add(message problemMessage) {
 // serviceProblems returns what agents report about Services, and then what flows show.
 func (m *mesh) serviceProblems(t serviceTable) (all []*problemCard) {
 	reported := map[string]bool{}
+	for _, row := range t.failing {
+		reported[row.Name] = true
+	}
 	for _, row := range t.failing[:min(len(t.failing), shownServiceProblems)] {
-		reported[row.Name], all = true, append(all, &problemCard{
+		all = append(all, &problemCard{
 			Key: elementID("service", row.Name), Title: "Service " + row.Name, Tone: bad,
 			Link: link("/service", "name", row.Name), Messages: []problemMessage{{Text: row.Problem}},
 			Command: m.command(row.reporter, "troubleshoot", "service/"+row.Name),
@@ -195,6 +210,7 @@ func (m *mesh) serviceProblems(t serviceTable) (all []*problemCard) {
 	if more := len(t.failing) - len(all); more > 0 {
 		all = append(all, &problemCard{
 			Key: "more-services", Title: plural(more, "more Service") + " with problems", Tone: bad, Link: "/services",
+			others: more - 1,
 		})
 	}
 	failing := slices.DeleteFunc(t.traffic.failing(), func(d *demand) bool { return reported[d.service] || t.explained[d.target] })
@@ -204,6 +220,7 @@ func (m *mesh) serviceProblems(t serviceTable) (all []*problemCard) {
 			return append(all, &problemCard{
 				Key: "more-traffic", Title: plural(len(failing)-i, "more destination") + " with failures", Tone: p.Tone,
 				Link: link("/flows", "failure", string(outcome.AnyFailure)), subject: "others", denials: p.denials,
+				others: len(failing) - i - 1,
 			})
 		}
 		all = append(all, p)

@@ -2,8 +2,10 @@ package ui
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"causeway/internal/problem"
 	"causeway/observe/api"
@@ -29,7 +31,6 @@ func (m *mesh) incident() (in outage) {
 	byTitle := map[string]*problemCard{}
 	for _, v := range m.views {
 		reported := incident.Of(v.status)
-		in.services = append(in.services, reported.Services...)
 		in.moreServices = max(in.moreServices, reported.MoreServices)
 
 		for _, cause := range reported.Causes {
@@ -42,11 +43,24 @@ func (m *mesh) incident() (in outage) {
 		}
 	}
 
+	in.causes = append(in.causes, m.linkCauses()...)
 	sortByTone(in.causes)
-	slices.SortStableFunc(in.services, func(a, b api.Event) int {
+	in.services = m.troubledServices()
+	return in
+}
+
+// troubledServices returns the Services that are down for any cluster's clients, and then those
+// that have failed over.
+func (m *mesh) troubledServices() (all []api.Event) {
+	for _, v := range m.views {
+		all = append(all, v.status.Services...)
+	}
+	all = append(all, m.peers.services...)
+
+	slices.SortStableFunc(all, func(a, b api.Event) int {
 		return cmp.Or(cmp.Compare(eventTone(a), eventTone(b)), cmp.Compare(a.Subject(), b.Subject()))
 	})
-	return in
+	return all
 }
 
 // causeProblem gives a cause that is only a problem's message the title of its kind, and
@@ -121,10 +135,40 @@ func (in outage) lead(m *mesh) *problemCard {
 	}
 
 	first := in.services[0]
-	return &problemCard{
+	p := &problemCard{
 		Title: first.Describe(), Tone: eventTone(first), Since: first.At,
 		Link:    link("/service", "name", first.Subject()),
 		Command: m.command(first.Cluster, "troubleshoot", "service/"+first.Subject()),
+	}
+	if title := in.countServices(); title != "" {
+		p.Title = title
+		p.Link = "/services"
+		p.Since = time.Time{} // Each row has its own.
+	}
+	return p
+}
+
+// countServices returns a title for several troubled Services, or "" for one.
+func (in outage) countServices() string {
+	worst := map[string]tone{}
+	for _, e := range in.services {
+		worst[e.Subject()] = cmp.Or(worst[e.Subject()], eventTone(e))
+	}
+	counts := map[tone]int{}
+	for _, t := range worst {
+		counts[t]++
+	}
+
+	// Agents leave out the Services that have failed over before those that are down.
+	switch n := len(worst) + in.moreServices; {
+	case n == 1:
+		return ""
+	case counts[bad] == n:
+		return fmt.Sprintf("%d Services are down", n)
+	case counts[bad] == 0:
+		return fmt.Sprintf("%d Services have failed over", n)
+	default:
+		return fmt.Sprintf("%d Services are down or have failed over", n)
 	}
 }
 

@@ -84,6 +84,8 @@ type mapCard struct {
 	Middle                                         int
 	// Navigates is set if Link changes the filters, and so needs a page load.
 	Navigates bool
+	// Links start at the card. They follow it in the page, which is the order of the Tab key.
+	Links []mapLink
 }
 
 type mapLink struct {
@@ -342,12 +344,13 @@ func (b *mapBuilder) draw(v *mapView) {
 			v.Toggles = append(v.Toggles, b.toggle(c.Cluster, namespace, c.Title, c.X+c.W-27, c.Y+c.H/2-10))
 		}
 	}
-	if len(near) > 0 {
-		for i, l := range v.Links {
-			if !b.touches(l.From, l.To) {
-				v.Links[i].Class += " faded"
-			}
+
+	for i, l := range v.Links {
+		if len(near) > 0 && !b.touches(l.From, l.To) {
+			v.Links[i].Class += " faded"
 		}
+		from := &v.Cards[slices.IndexFunc(v.Cards, func(c mapCard) bool { return c.ID == l.FromID })]
+		from.Links = append(from.Links, v.Links[i])
 	}
 }
 
@@ -435,7 +438,10 @@ func (b *mapBuilder) link(l *servicemap.Link) mapLink {
 	link.Text = clip((servicemap.LabelWidth-padding)/runeWidth, link.Text)
 	link.TextWidth = padding + runeWidth*utf8.RuneCountInString(link.Text)
 	link.BoxX = -link.TextWidth
-	link.TextX = -link.TextWidth / 2
+	if l.PointsLeft {
+		link.BoxX = -servicemap.LabelWidth
+	}
+	link.TextX = link.BoxX + link.TextWidth/2
 	return link
 }
 

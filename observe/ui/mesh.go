@@ -22,8 +22,8 @@ const (
 	// unresponsiveAfter is when a status request that hangs makes its data stale,
 	// or gives way to the source's next agent.
 	unresponsiveAfter = 3 * time.Second
-	// switchNotice is how long a change of agent is announced.
-	switchNotice = 30 * time.Second
+	// returnAge is how often a source's first agent is tried while another stands in.
+	returnAge = 2 * time.Second
 )
 
 // source tracks which of a Source's agents is in use.
@@ -31,8 +31,11 @@ type source struct {
 	agents  []Agent
 	current atomic.Int64
 	// relay is set if the connection passes through Kubernetes objects.
-	relay    atomic.Pointer[pollLimited]
-	switched atomic.Pointer[agentSwitch]
+	relay atomic.Pointer[pollLimited]
+	// switched is when the first agent was given up, and nil while it is in use.
+	switched atomic.Pointer[time.Time]
+	// returning makes the next status request start with the first agent.
+	returning atomic.Bool
 	// queries holds the *context.CancelCauseFunc of each running flow query.
 	queries sync.Map
 	imports api.ImportNames
@@ -63,11 +66,6 @@ func (s *source) abandon() {
 
 type pollLimited interface{ PollDelay() time.Duration }
 
-type agentSwitch struct {
-	from string
-	at   time.Time
-}
-
 // report is a status and the agent that it came from.
 type report struct {
 	agent  *Agent
@@ -82,6 +80,9 @@ func (s *source) fetchStatus(ctx context.Context) (report, error) {
 		}
 	}})
 	first := int(s.current.Load())
+	if s.returning.Swap(false) {
+		first = 0
+	}
 	var firstErr error
 	for n := 0; n < len(s.agents) && ctx.Err() == nil; n++ {
 		i := (first + n) % len(s.agents)
@@ -90,7 +91,10 @@ func (s *source) fetchStatus(ctx context.Context) (report, error) {
 		if err == nil {
 			if n > 0 {
 				s.abandon()
-				s.switched.Store(&agentSwitch{s.agents[first].Name, time.Now()})
+				s.switched.Store(new(time.Now()))
+			}
+			if i == 0 {
+				s.switched.Store(nil)
 			}
 			return report{&s.agents[i], status}, nil
 		}
@@ -100,6 +104,22 @@ func (s *source) fetchStatus(ctx context.Context) (report, error) {
 		s.current.Store(int64(first))
 	}
 	return report{}, cmp.Or(firstErr, ctx.Err())
+}
+
+// tryFirstAgent lets a source return to its first agent once that responds. It asks in the
+// background, because one that hangs would hold up the status.
+func (s *server) tryFirstAgent(ctx context.Context, src *source) {
+	switched := src.switched.Load()
+	if switched == nil {
+		return
+	}
+
+	key := view{source: src}.key("first agent")
+	r := load(ctx, s.details, key, freshness{maxAge: returnAge}, func(ctx context.Context) (struct{}, error) {
+		_, err := src.ask(ctx, &src.agents[0])
+		return struct{}{}, err
+	})
+	src.returning.Store(r.err == nil && r.at.After(*switched))
 }
 
 func (s *source) ask(ctx context.Context, a *Agent) (*api.Status, error) {
@@ -150,10 +170,13 @@ type mesh struct {
 	stale bool
 	// clusters are all known clusters, sorted by name.
 	clusters []overview.Cluster
+	// peers is set by the pages that show it.
+	peers peerReports
 }
 
 func (s *server) mesh(ctx context.Context, wait time.Duration) *mesh {
 	m := &mesh{all: each(s.sources, func(src *source) view {
+		s.tryFirstAgent(ctx, src)
 		v := view{source: src}
 		r := load(ctx, s.status, v.key("status"), freshness{src.limit(statusAge), wait}, src.fetchStatus)
 		v.report = r.value
@@ -205,7 +228,7 @@ func (m *mesh) notices(skipped []*source) (all []notice) {
 			continue
 		}
 		name := v.source.agents[v.source.current.Load()].Name
-		switch change := v.source.switched.Load(); {
+		switch {
 		case v.err != nil && m.stale && v.status != nil:
 			all = append(all, notice{bad, fmt.Sprintf("The agent %s is not responding. The data is stale: last updated %s. Reconnecting…", name, ago(v.at)), v.err.Error()})
 		case v.err != nil && m.stale:
@@ -216,8 +239,8 @@ func (m *mesh) notices(skipped []*source) (all []notice) {
 			all = append(all, notice{info, fmt.Sprintf("Connecting to the agent %s…", name), ""})
 		case v.old:
 			all = append(all, notice{info, fmt.Sprintf("Waiting for the agent %s: last updated %s.", name, ago(v.at)), ""})
-		case change != nil && time.Since(change.at) < switchNotice:
-			all = append(all, notice{info, fmt.Sprintf("The agent %s stopped responding. Now using %s.", change.from, name), ""})
+		case v.source.switched.Load() != nil:
+			all = append(all, notice{info, fmt.Sprintf("The agent %s stopped responding. Now using %s.", v.source.agents[0].Name, name), ""})
 		}
 	}
 	return all

@@ -31,8 +31,10 @@ type overviewView struct {
 	Clusters []clusterCard
 	Links    []linkRow
 	Topology *topology
-	Services serviceTable
-	Drops    dropTable
+	// Unmeasured names the clusters whose links with each other no queried agent measures.
+	Unmeasured string
+	Services   serviceTable
+	Drops      dropTable
 }
 
 func (s *server) overviewPage(r *request) (*page, error) {
@@ -48,20 +50,27 @@ func (s *server) overviewPage(r *request) (*page, error) {
 		v        overviewView
 		graph    result[flow.Graph]
 		gateways []result[api.GatewayList]
+		peers    peerReports
 		loading  sync.WaitGroup
 	)
 	loading.Go(func() { graph = s.graph(r, time.Minute) })
 	loading.Go(func() { gateways = s.gatewayLists(r) })
 	loading.Go(func() { v.Drops = s.drops(r, "", flow.Filter{Verdicts: []flow.Verdict{flow.Dropped}}, overviewDrops) })
 	loading.Go(func() { v.Events = s.timeline(r, "", overviewHistory, overviewEvents) })
+	loading.Go(func() { peers = s.peerReports(r) })
 	summaries := s.summaries(r)
 	loading.Wait()
+
+	r.mesh.peers = peers
 	v.Services = r.mesh.serviceTable(summaries, currentTraffic(graph), "", overviewServices)
 	if graph.err != nil {
 		graph.value = flow.Graph{}
 	}
 	v.Clusters, v.Links = r.mesh.clusterCards(), r.mesh.linkRows(graph.value)
-	v.Topology = topologyOf(v.Clusters, v.Links)
+	v.Topology = topologyOf(v.Clusters, slices.Concat(r.mesh.unmeasuredLinks(v.Links), v.Links))
+	if unqueried := r.mesh.unqueried(); len(unqueried) > 1 {
+		v.Unmeasured = some(unqueried)
+	}
 	v.Health = r.mesh.health(v.Clusters, v.Services, r.mesh.gatewayProblems(gateways)...)
 	return &page{
 		template: "overview", Title: "Overview", Section: "overview", Every: overviewEvery, Data: v,

@@ -2,6 +2,7 @@ package ui
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -47,6 +48,7 @@ type request struct {
 type page struct {
 	template string
 	redirect string
+	status   int // 200 if zero
 	Title    string
 	Section  string // the navigation item
 	// Every is the refresh interval. Zero means never.
@@ -80,18 +82,20 @@ func (s *server) serve(build func(*request) (*page, error)) http.HandlerFunc {
 		if r.query, err = parseQuery(hr.URL.RawQuery); err == nil {
 			p, err = build(r)
 		}
-		status := http.StatusOK
 		switch {
 		case errors.Is(err, errNoPage):
-			status, p = http.StatusNotFound, &page{template: "error", Title: "Page not found", Data: errorView{err.Error(), "/"}}
+			p = &page{template: "error", status: http.StatusNotFound, Title: "Page not found", Data: errorView{err.Error(), "/"}}
 		case err != nil:
-			status, p = http.StatusBadRequest, &page{template: "error", Title: "Invalid URL", Data: errorView{err.Error(), resetLink(hr.URL.Path)}}
+			p = &page{
+				template: "error", status: http.StatusBadRequest, Title: "Invalid URL",
+				Data: errorView{err.Error(), resetLink(hr.URL.Path)},
+			}
 		case p.redirect != "":
 			http.Redirect(w, hr, s.pages.base+p.redirect, http.StatusSeeOther)
 			return
 		}
 		p.Viewer = viewerOf(r.ctx)
-		s.render(w, status, p, r.mesh)
+		s.render(w, cmp.Or(p.status, http.StatusOK), p, r.mesh)
 	}
 }
 

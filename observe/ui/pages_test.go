@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"causeway/identity"
+	"causeway/internal/problem"
 	"causeway/observe/api"
 	"causeway/observe/flow"
 )
@@ -58,15 +59,32 @@ func TestOwnAgentDies(t *testing.T) {
 	t.Parallel()
 	m := newMesh(t)
 	alone := start(t, Source{m.agent("east")})
-	replaceable := start(t, Source{m.agent("east"), m.agent("north")})
 	await(t, alone, "The mesh is healthy")
-	await(t, replaceable, "The mesh is healthy")
 	m.kill("east", true)
 	await(t, alone, "The agent east/node1 is not responding. The data is stale", "The state of the mesh is unknown", "shop/cart")
-	await(t, replaceable, "Now using north/node1", "east is unreachable")
 	await(t, start(t, Source{m.agent("east")}), "The agent east/node1 is not responding", "No data yet")
 	m.kill("east", false)
 	await(t, alone, "The mesh is healthy")
+}
+
+func TestSelectedAgentIsUsedAgain(t *testing.T) {
+	t.Parallel()
+	selected := newMesh(t)
+	standIn := newMesh(t)
+	standIn.problems = []api.Problem{{ID: problem.MapFull, Message: "only node2 has this problem"}}
+	second := standIn.agent("east")
+	second.Name = "east/node2"
+	base := start(t, Source{selected.agent("east"), second})
+
+	for range 2 {
+		await(t, base, "The mesh is healthy")
+		selected.kill("east", true)
+		await(t, base, "The agent east/node1 stopped responding. Now using east/node2.", "only node2")
+		selected.kill("east", false)
+	}
+	if page := await(t, base, "The mesh is healthy"); strings.Contains(page, "stopped responding") {
+		t.Errorf("the notice stays: %s", textOf(page))
+	}
 }
 
 // hanging is an observer that never responds.
@@ -115,6 +133,8 @@ func TestFlowFilters(t *testing.T) {
 		"":                                      {34, "closed"},
 		"namespace=&verdict=":                   {34, "closed"},
 		"service=shop/cart":                     {6, "closed"},
+		"service=cart":                          {6, "closed"},
+		"service=ops/cart":                      {0, "No buffered flow matches"},
 		"service=shop/cart&service=shop/cart-d": {6, "closed"},
 		"node=east/&to-cluster=west":            {6, "west/node1: closed"},
 		"namespace=ops":                         {3, "scanner"},
@@ -140,25 +160,25 @@ func TestFlowFilters(t *testing.T) {
 func TestInvalidURLsAreErrors(t *testing.T) {
 	base := start(t, Source{newMesh(t).agent("east")})
 	for path, want := range map[string]string{
-		"/flows?colour=red":                     `unknown filter "colour"`,
-		"/flows?colour=":                        `unknown filter "colour"`,
-		"/flows?verdict=denied":                 `verdict "denied"`,
-		"/flows?state=gone":                     "never-arrived",
-		"/flows?port=70000":                     "want a number",
-		"/flows?ip=10.0.0":                      "CIDR",
-		"/flows?http-path=(":                    "HTTP path",
-		"/flows?service=cart":                   "NAMESPACE/NAME",
-		"/flows?pod=shop/cart":                  "without a slash",
-		"/flows?cluster=east&from-cluster=west": "cannot be combined",
-		"/flows?verdict=%zz":                    "malformed",
-		"/flows?verdict=dropped;kind=dns":       "malformed",
-		"/map?window=2h":                        "want 1m, 5m or 15m",
-		"/map?namespace=a&namespace=b":          "repeated",
-		"/map?select=cart":                      "CLUSTER/NAMESPACE/WORKLOAD",
-		"/map?nodes=yes":                        "want show",
-		"/map?verdict=dropped":                  `unknown parameter "verdict"`,
-		"/?cluster=east":                        "this page has none",
-		"/service":                              "name is missing",
+		"/flows?colour=red":                                 `unknown filter "colour"`,
+		"/flows?colour=":                                    `unknown filter "colour"`,
+		"/flows?verdict=denied":                             `verdict "denied"`,
+		"/flows?state=gone":                                 "never-arrived",
+		"/flows?port=70000":                                 "want a number",
+		"/flows?ip=10.0.0":                                  "CIDR",
+		"/flows?http-path=(":                                "HTTP path",
+		"/flows?service=shop/":                              "NAMESPACE/NAME",
+		"/flows?pod=shop/cart":                              "without a slash",
+		"/flows?cluster=east&from-cluster=west":             "cannot be combined",
+		"/flows?verdict=%zz":                                "malformed",
+		"/flows?verdict=dropped;kind=dns":                   "malformed",
+		"/map?window=2h":                                    "want 1m, 5m or 15m",
+		"/map?namespace=a&namespace=b":                      "repeated",
+		"/map?select=cart":                                  "CLUSTER/NAMESPACE/WORKLOAD",
+		"/map?nodes=yes":                                    "want show",
+		"/map?verdict=dropped":                              `unknown parameter "verdict"`,
+		"/?cluster=east":                                    "this page has none",
+		"/service":                                          "name is missing",
 		"/denial?from=a&to=b&port=80&protocol=TCP&family=6": "want ipv6",
 		"/policy?name=ledger":                               "kind",
 		"/denial?from=a&to=b&port=80&protocol=XTP":          "protocol",

@@ -37,6 +37,7 @@ type serviceView struct {
 	Unavailable      string
 	Global, L7       bool
 	Problem, Command string
+	Trouble          serviceTrouble
 	Routes           []route
 	Clusters         []serviceCluster
 	Rates            rates
@@ -87,6 +88,9 @@ func (s *server) servicePage(r *request) (*page, error) {
 	if v.Name == "" {
 		return nil, errors.New("the parameter name is missing: want NAMESPACE/NAME")
 	}
+	if namespace, name, _ := strings.Cut(v.Name, "/"); namespace == "" || name == "" {
+		return &page{redirect: link("/services", "q", v.Name)}, nil
+	}
 	sel, err := parseFilters(url.Values{"service": {v.Name}})
 	if err != nil {
 		return nil, err
@@ -96,6 +100,7 @@ func (s *server) servicePage(r *request) (*page, error) {
 	p := &page{template: "service", Title: v.Name, Section: "services", Every: time.Second, Data: &v}
 	var graph, series result[flow.Graph]
 	var events timeline
+	var peers peerReports
 	var loading sync.WaitGroup
 	loading.Go(func() { graph = s.graph(r, time.Minute) })
 	loading.Go(func() { v.Flows, p.Notices = s.flowTable(r, sel, serviceFlows) })
@@ -103,6 +108,7 @@ func (s *server) servicePage(r *request) (*page, error) {
 	stored := lb.StoredName(lb.ParseName(v.Name)).String()
 	loading.Go(func() { series = s.serviceGraph(r, stored) })
 	loading.Go(func() { events = s.timeline(r, stored, flow.MaxWindow, serviceEvents) })
+	loading.Go(func() { peers = s.peerReports(r) })
 	details := each(r.mesh.views, func(at view) result[api.ServiceSummary] {
 		return detail(s, r, at, []string{"service", stored}, time.Second, func(ctx context.Context, c *api.Client) (api.ServiceSummary, error) {
 			summary, err := fetchSummary(ctx, c, stored)
@@ -115,6 +121,9 @@ func (s *server) servicePage(r *request) (*page, error) {
 		})
 	})
 	loading.Wait()
+
+	r.mesh.peers = peers
+	v.Trouble = r.mesh.troublesByService()[v.Name]
 	v.describe(r.mesh, details)
 	v.Import = importFor(v.Name, details)
 	if v.Import != "" && (v.Clusters == nil || v.Import != v.Name+lb.ImportSuffix) {

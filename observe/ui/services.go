@@ -5,22 +5,31 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"strings"
+	"sync"
 	"time"
 
+	"causeway/lb"
 	"causeway/observe/api"
+	"causeway/observe/flow"
 )
 
-// maxServices is the length of the list on the Services page.
-const maxServices = 200
+const (
+	// maxServices is the length of a list on the Services page.
+	maxServices = 200
+	// namesAge is how often the names of all Services are read.
+	namesAge = 5 * time.Second
+)
 
 // serviceTable is the input of the template "service-table".
 type serviceTable struct {
 	Clusters []clusterTag
 	// Rows begins with the Services for which agents report a problem.
-	// Those with failed traffic follow, and then those that have failed over.
+	// Those with failed traffic follow, and then those that are down elsewhere or have failed over.
 	Rows          []serviceRow
 	Total, Hidden int
 	Unavailable   string
+	Search        string
 	Notices       []notice
 	// global includes the hidden Services.
 	global  map[string]bool
@@ -36,7 +45,39 @@ type serviceRow struct {
 	Cells         []backendCell // by cluster
 	Routes        []route
 	Rates         rates
+	Trouble       serviceTrouble
 	reporter      string // the cluster that reports Problem
+}
+
+// serviceTrouble says that a Service is down or has failed over. It is empty otherwise.
+type serviceTrouble struct {
+	State, Detail string
+	Tone          tone
+}
+
+// troublesByService returns the worst that any cluster reports of each Service.
+func (m *mesh) troublesByService() map[string]serviceTrouble {
+	states := map[api.EventKind]string{api.EventServiceDown: "down", api.EventFailover: "failed over"}
+	all := map[string]serviceTrouble{}
+	for _, e := range m.troubledServices() {
+		t, known := all[e.Subject()]
+		if !known {
+			t = serviceTrouble{State: cmp.Or(states[e.Kind], string(e.Kind)), Tone: eventTone(e)}
+		}
+		t.Detail = strings.TrimSpace(t.Detail + "\nFor clients in " + e.Cluster + ", " + e.Describe() + ".")
+		all[e.Subject()] = t
+	}
+	return all
+}
+
+// troubleOf finds the failovers that a status has left out, because it lists only some.
+func troubleOf(reports []serviceReport) serviceTrouble {
+	for _, r := range reports {
+		if r.Serving != nil && r.Serving.Code == lb.CodeFailover {
+			return serviceTrouble{"failed over", "For clients in " + r.cluster + ": " + r.Serving.String() + ".", warn}
+		}
+	}
+	return serviceTrouble{}
 }
 
 type backendCell struct {
@@ -95,7 +136,7 @@ func (m *mesh) serviceTable(
 	summaries []result[api.ServiceSummary], traffic traffic, search string, limit int,
 ) serviceTable {
 	search = serviceName(search)
-	t := serviceTable{Unavailable: "No agent is responding.", global: map[string]bool{}, traffic: traffic}
+	t := serviceTable{Unavailable: "No agent is responding.", Search: search, global: map[string]bool{}, traffic: traffic}
 	reports := map[string][]serviceReport{}
 	for i, res := range summaries {
 		if t.Unavailable != "" {
@@ -121,15 +162,19 @@ func (m *mesh) serviceTable(
 		}
 	}
 	diverted := func(r serviceReport) bool { return r.Serving != nil && r.Serving.Diverted() }
-	var usual, moved []string
+	troubles := m.troublesByService()
+	var down, moved, usual []string
 	for _, name := range healthy {
-		if slices.ContainsFunc(reports[name], diverted) {
+		switch {
+		case troubles[name].Tone == bad:
+			down = append(down, name)
+		case troubles[name].Tone == warn || slices.ContainsFunc(reports[name], diverted):
 			moved = append(moved, name)
-		} else {
+		default:
 			usual = append(usual, name)
 		}
 	}
-	healthy = append(moved, usual...)
+	healthy = slices.Concat(down, moved, usual)
 	traffic.sort(failing)
 	traffic.sort(healthy)
 	for _, c := range m.clusters {
@@ -138,6 +183,7 @@ func (m *mesh) serviceTable(
 	for _, name := range append(failing, healthy...)[:min(limit, len(reports))] {
 		row := m.serviceRow(reports[name])
 		row.Rates = traffic.rates(name)
+		row.Trouble = cmp.Or(troubles[name], troubleOf(reports[name]))
 		t.Rows = append(t.Rows, row)
 	}
 	for _, name := range failing {
@@ -227,41 +273,92 @@ func (t traffic) sort(services []string) {
 type servicesView struct {
 	Search, Period string
 	Global         serviceTable
-	// Failing and Others are the other Services with recent traffic.
+	// Failing and Others are the Services that are not global.
 	Failing, Others []serviceRow
 	HiddenOthers    int
+	// Incomplete says why Others may lack Services without traffic.
+	Incomplete string
+}
+
+// Unmatched reports whether a search has found nothing.
+func (v servicesView) Unmatched() bool {
+	return v.Search != "" && v.Global.Unavailable == "" && v.Global.Total+len(v.Failing)+len(v.Others) == 0
 }
 
 func (s *server) servicesPage(r *request) (*page, error) {
 	if err := r.only("q"); err != nil {
 		return nil, err
 	}
-	v := servicesView{Search: r.query.Get("q")}
+	var (
+		v       = servicesView{Search: r.query.Get("q")}
+		graph   result[flow.Graph]
+		peers   peerReports
+		names   []string
+		loading sync.WaitGroup
+	)
+	loading.Go(func() { graph = s.graph(r, time.Minute) })
+	loading.Go(func() { peers = s.peerReports(r) })
+	loading.Go(func() { names, v.Incomplete = s.otherServices(r) })
 	summaries := s.summaries(r)
-	res := s.graph(r, time.Minute)
-	traffic := trafficOf(res.value)
+	loading.Wait()
+
+	r.mesh.peers = peers
+	traffic := trafficOf(graph.value)
 	v.Global = r.mesh.serviceTable(summaries, traffic, v.Search, maxServices)
-	if res.loaded() {
+	if graph.loaded() {
 		v.Period = period(traffic.window)
 	}
-	var others []string
+	v.addOthers(names, traffic)
+	return &page{
+		template: "services", Title: "Services", Section: "services", Every: time.Second,
+		Notices: graphNotices(graph), Data: v,
+	}, nil
+}
+
+// otherServices returns the names of the queried clusters' Services that are not global, and
+// why some may be missing.
+func (s *server) otherServices(r *request) (names []string, incomplete string) {
+	results := each(r.mesh.views, func(v view) result[[]string] {
+		return detail(s, r, v, []string{"service names"}, namesAge, func(ctx context.Context, c *api.Client) ([]string, error) {
+			summary, err := c.ServiceNames(ctx)
+			if err != nil {
+				return nil, err
+			}
+			return summary.Others, checkNamesOf06(summary)
+		})
+	})
+
+	for i, res := range results {
+		names = append(names, res.value...)
+		incomplete = cmp.Or(incomplete, unavailable(res, "the idle Services of "+r.mesh.views[i].cluster()))
+	}
+	return names, incomplete
+}
+
+// addOthers lists the Services that are not global: the failing ones, then those with traffic,
+// then the idle ones.
+func (v *servicesView) addOthers(declared []string, traffic traffic) {
+	var busy []string
 	for key := range traffic.demands {
-		if key.service != "" && !v.Global.global[key.service] && matches(key.service, serviceName(v.Search)) {
-			others = append(others, key.service)
+		if key.service != "" {
+			busy = append(busy, key.service)
 		}
 	}
-	slices.Sort(others)
-	traffic.sort(others)
-	v.HiddenOthers = max(0, len(others)-maxServices)
-	for _, name := range others[:len(others)-v.HiddenOthers] {
+	slices.Sort(busy)
+	traffic.sort(busy)
+
+	unused := slices.DeleteFunc(declared, func(name string) bool { return traffic.service(name) != nil })
+	slices.Sort(unused)
+
+	names := slices.DeleteFunc(append(busy, slices.Compact(unused)...), func(name string) bool {
+		return v.Global.global[name] || !matches(name, v.Global.Search)
+	})
+	v.HiddenOthers = max(0, len(names)-maxServices)
+	for _, name := range names[:len(names)-v.HiddenOthers] {
 		if row := (serviceRow{Name: name, Rates: traffic.rates(name)}); traffic.service(name).severity() > fewFailures {
 			v.Failing = append(v.Failing, row)
 		} else {
 			v.Others = append(v.Others, row)
 		}
 	}
-	return &page{
-		template: "services", Title: "Services", Section: "services", Every: time.Second,
-		Notices: graphNotices(res), Data: v,
-	}, nil
 }

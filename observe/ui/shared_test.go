@@ -175,7 +175,9 @@ func TestAudiencesAreBounded(t *testing.T) {
 // A page that calls another method of the agent's client would fail in a shared UI.
 func TestPagesUseOnlyFilteredRoutes(t *testing.T) {
 	// Services is the fallback for agents that are too old to serve a shared UI.
-	allowed := []string{"Status", "ServiceSummary", "Services", "PolicyStatus", "PolicyRules", "ExplainPolicy", "Gateways", "History"}
+	allowed := []string{
+		"Status", "ServiceSummary", "ServiceNames", "Services", "PolicyStatus", "PolicyRules", "ExplainPolicy", "Gateways", "History",
+	}
 	files, _ := filepath.Glob("*.go")
 	for _, name := range slices.DeleteFunc(files, func(name string) bool { return strings.HasSuffix(name, "_test.go") }) {
 		file, err := parser.ParseFile(token.NewFileSet(), name, nil, 0)

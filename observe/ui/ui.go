@@ -32,8 +32,8 @@ type Agent struct {
 	Flows flow.Observer
 }
 
-// Source lists interchangeable agents, usually those of one cluster. The UI
-// uses one until it stops responding, and then the next.
+// Source lists agents of one cluster. The UI uses the first, and another while
+// that does not respond.
 type Source []Agent
 
 //go:embed static templates

@@ -235,5 +235,5 @@ func (r *Recorder) NodeEvents(period time.Duration) NodeEvents {
 	if period > 0 {
 		since = r.cfg.Now().Add(-period)
 	}
-	return NodeEvents{Node: r.cfg.Self.Node, Events: r.journal.since(since), Complete: r.journal.complete}
+	return NodeEvents{Node: r.cfg.Self.Node, Events: r.tracker.markRemoved(r.journal.since(since)), Complete: r.journal.complete}
 }

@@ -78,6 +78,9 @@ func (s *API) serviceSummary(w http.ResponseWriter, r *http.Request) {
 	if summary.Detail != nil {
 		s.namePods(summary.Detail)
 	}
+	if r.URL.Query().Get("others") == "true" {
+		summary.Others = overview.NotGlobal(services)
+	}
 	api.Answer(w, summary, err)
 }
 

@@ -1,6 +1,6 @@
 // Requests the current page again at an interval, and patches its live regions.
 
-import { morph } from "./morph.js";
+import { morphKeepingFocus } from "./morph.js";
 
 const timeout = 5000;
 
@@ -16,6 +16,7 @@ let latest = 0;
 export function setPaused(value) {
   paused = value;
   document.body.classList.toggle("paused", paused);
+  showPause();
   const button = document.getElementById("pause");
   if (button) {
     button.textContent = paused ? "Resume" : "Pause";
@@ -23,6 +24,16 @@ export function setPaused(value) {
 }
 
 export const isPaused = () => paused;
+
+/** Says what is not being updated. The button or the row may have been scrolled out of view. */
+export function showPause() {
+  const held = document.querySelector("#flow-rows[data-keep]");
+  const text = paused ? "This page is paused." : held ? "The flows are paused while a row is open or focused." : "";
+  const sign = document.getElementById("paused");
+  if (sign && sign.textContent !== text) {
+    sign.textContent = text;
+  }
+}
 
 /** @param {boolean} offline */
 function setOffline(offline) {
@@ -59,7 +70,7 @@ export async function refresh(navigated) {
   for (const region of document.querySelectorAll("[data-live]")) {
     const update = next.getElementById(region.id);
     if (update && !(hold && region.id === "content")) {
-      morph(region, update);
+      morphKeepingFocus(region, update);
     }
   }
   document.dispatchEvent(new Event("refreshed"));

@@ -1,8 +1,5 @@
-import { isPaused, keepLive, setPaused } from "./live.js";
+import { isPaused, keepLive, setPaused, showPause } from "./live.js";
 import { startMap } from "./map.js";
-
-/** Set if updates are paused only because the user is at a flow's row. */
-let pausedByRow = false;
 
 /** @param {Element} flow @param {boolean} open */
 function showDetails(flow, open) {
@@ -10,21 +7,16 @@ function showDetails(flow, open) {
   flow.querySelector(".details")?.toggleAttribute("hidden", !open);
 }
 
-/** Pauses while a row is open or has the keyboard focus, or it would scroll away. */
+/** Pauses the flows while a row is open or has the keyboard focus, or it would scroll away. */
 function holdRows() {
   const inUse = document.querySelector(".details:not([hidden]), .flow :focus-visible") !== null;
-  if (inUse ? !isPaused() : pausedByRow) {
-    pausedByRow = inUse;
-    setPaused(inUse);
-  }
+  document.getElementById("flow-rows")?.toggleAttribute("data-keep", inUse);
+  showPause();
 }
 
-document.addEventListener("focusin", ({ target }) => {
-  // The button must not change its meaning as it is pressed.
-  if (target instanceof Element && !target.closest("#pause")) {
-    holdRows();
-  }
-});
+for (const name of ["focusin", "focusout", "refreshed"]) {
+  document.addEventListener(name, holdRows);
+}
 
 document.addEventListener("click", ({ target }) => {
   if (!(target instanceof Element)) {
@@ -32,7 +24,6 @@ document.addEventListener("click", ({ target }) => {
   }
   const flow = target.closest(".flow");
   if (target.closest("#pause")) {
-    pausedByRow = false;
     setPaused(!isPaused());
   } else if (flow && !target.closest("a, .details")) {
     showDetails(flow, flow.querySelector(".details[hidden]") !== null);

@@ -17,6 +17,8 @@ let drag;
 let dragged = false;
 /** The ID of the card under the pointer or with the focus. */
 let traced = "";
+/** The ID of the card or edge that gets the focus back when the panel closes. */
+let opener = "";
 
 const svg = () => document.getElementById("map");
 
@@ -111,8 +113,11 @@ function onPoint(event) {
 async function select(link) {
   history.pushState(null, "", link.getAttribute("href"));
   await refresh(true);
+  if (link.matches(".node, .edge")) {
+    opener = link.id;
+  }
   const toggle = link.matches(".toggle") ? document.getElementById(link.id) : null;
-  (toggle ?? document.getElementById("panel") ?? svg())?.focus();
+  (toggle ?? document.getElementById("panel") ?? document.getElementById(opener) ?? svg())?.focus();
 }
 
 /** @param {MouseEvent} event */
@@ -153,9 +158,10 @@ function onMove(event) {
   }
 }
 
-/** Brings a card into view when it gets the keyboard focus. @param {FocusEvent} event */
+/** Brings a card, or an edge's destination, into view when it gets the keyboard focus. @param {FocusEvent} event */
 function onFocus(event) {
-  const card = closest(event.target, ":is(.node, .toggle):focus-visible")?.getBoundingClientRect();
+  const focused = closest(event.target, ":is(.node, .edge, .toggle):focus-visible");
+  const card = (document.getElementById(focused?.getAttribute("data-to") ?? "") ?? focused)?.getBoundingClientRect();
   const box = svg()?.getBoundingClientRect();
   if (
     card &&

@@ -4,11 +4,36 @@
 const local = new Set(["open", "style"]);
 
 /**
+ * Patches a region. The focus stays with its link wherever that has moved, and never remains on
+ * one that has come to lead elsewhere.
+ * @param {Element} region
+ * @param {Element} next
+ */
+export function morphKeepingFocus(region, next) {
+  const focused = document.activeElement;
+  if (!(focused instanceof HTMLElement || focused instanceof SVGElement) || !region.contains(focused)) {
+    morph(region, next);
+    return;
+  }
+
+  const href = focused.getAttribute("href");
+  morph(region, next);
+
+  const unchanged = focused.isConnected && (focused.id !== "" || focused.getAttribute("href") === href);
+  const same = unchanged ? focused : [...region.querySelectorAll("a")].find((a) => a.getAttribute("href") === href);
+  if (same) {
+    same.focus({ preventScroll: true });
+  } else {
+    focused.blur();
+  }
+}
+
+/**
  * Makes a node equal to another, whose children it may take.
  * @param {Node} node
  * @param {Node} next
  */
-export function morph(node, next) {
+function morph(node, next) {
   if (!(node instanceof Element && next instanceof Element)) {
     if (node.nodeValue !== next.nodeValue) {
       node.nodeValue = next.nodeValue;

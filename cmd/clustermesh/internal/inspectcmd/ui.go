@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"slices"
 	"strings"
 	"sync"
 
@@ -163,8 +162,8 @@ func installedContexts(ctx context.Context, e *cli.Env, sources []ui.Source) (ke
 	return kept
 }
 
-// localUISource lets a test-bed's other nodes stand in for the selected one,
-// those of its cluster first.
+// localUISource lets the other nodes of a test-bed's cluster stand in for the selected
+// one. Another cluster's agent would lack its flows and problems.
 func localUISource(e *cli.Env, cmd *cobra.Command, clients *UIClients) (ui.Source, error) {
 	client, err := e.Client(cmd)
 	if err != nil {
@@ -180,16 +179,12 @@ func localUISource(e *cli.Env, cmd *cobra.Command, clients *UIClients) (ui.Sourc
 		return ui.Source{clients.agent("at "+client.Socket(), client, client, flags...)}, nil
 	}
 	source := ui.Source{clients.BedAgent(dir, node, client)}
-	var elsewhere ui.Source
 	cluster, _, _ := strings.Cut(node, "/")
 	for _, other := range e.Testbed.Nodes(dir) {
-		switch socket, err := e.Testbed.SocketOf(dir, other); {
-		case err != nil || other == node:
-		case strings.HasPrefix(other, cluster+"/"):
+		socket, err := e.Testbed.SocketOf(dir, other)
+		if err == nil && other != node && strings.HasPrefix(other, cluster+"/") {
 			source = append(source, clients.BedAgent(dir, other, e.Connect(socket)))
-		default:
-			elsewhere = append(elsewhere, clients.BedAgent(dir, other, e.Connect(socket)))
 		}
 	}
-	return slices.Concat(source, elsewhere), nil
+	return source, nil
 }

@@ -32,6 +32,11 @@ var routes = map[string]func(transport, *http.Request) (any, error){
 		return t.Status(status), err
 	},
 	"GET " + api.PathServiceSummary: func(t transport, r *http.Request) (any, error) {
+		if r.URL.Query().Has("others") {
+			summary, err := t.agent.ServiceNames(r.Context())
+			return t.Services(summary), err
+		}
+
 		detail := r.URL.Query().Get("detail")
 		if !t.owns(detail) {
 			detail = ""

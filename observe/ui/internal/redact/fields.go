@@ -46,10 +46,10 @@ var classes = sync.OnceValue(func() map[reflect.Type]class {
 		of[api.Unreachable]():       {"From Cluster Nodes Count Total Since", "*"},
 
 		of[api.History]():     {"Events Missing", ""},
-		of[api.Event]():       {"At Kind Cluster Peer Node Service Import To Lost Reason Lasted ByProxy Late OnlyAt", "Message"},
+		of[api.Event]():       {"At Kind Cluster Peer Node Service Import To Lost Reason Lasted ByProxy Removed Late OnlyAt", "Message"},
 		of[api.LostCluster](): {"Cluster Why", ""},
 
-		of[api.ServiceSummary](): {"Global Detail", ""},
+		of[api.ServiceSummary](): {"Global Detail Others", ""},
 		of[api.GlobalService]():  {"Name Import Clusters Problem FailedFrontend Mismatch Serving", ""},
 		of[api.Mismatch]():       {"ID Message Failing", ""},
 		of[api.BackendCount]():   {"Serving All", ""},

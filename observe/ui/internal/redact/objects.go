@@ -52,6 +52,7 @@ func (v View) Services(from *api.ServiceSummary) *api.ServiceSummary {
 		return nil
 	}
 	s.Global = keep(s.Global, func(g api.GlobalService) bool { return v.owns(g.Name) })
+	s.Others = keep(s.Others, v.owns)
 	for i, g := range s.Global {
 		if hideNamesake(g.Mismatch) {
 			s.Global[i].Problem = g.Mismatch.Message

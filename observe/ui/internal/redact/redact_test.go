@@ -264,12 +264,13 @@ func TestServicesAndPolicies(t *testing.T) {
 	conflict := api.RowStatus{Error: "secret/db has this address"}
 	summary := &api.ServiceSummary{
 		Global: []api.GlobalService{{Name: "secret/db"}, {Name: "shop/cart", Problem: "10.1.0.1:80 could not be applied: " + conflict.Error}},
+		Others: []string{"secret/cache", "shop/redis"},
 		Detail: &api.Service{
 			Name: lb.Name{Namespace: "shop", Name: "cart"}, Frontends: []api.Frontend{{Status: conflict}},
 			Backends: []api.Backend{{Status: conflict, Pod: "cart-0"}},
 		},
 	}
-	check(t, shop.Services(summary), "shop/cart", "could not be applied", "cart-0")
+	check(t, shop.Services(summary), "shop/cart", "could not be applied", "cart-0", "shop/redis")
 	summary.Detail.Name.Namespace = "secret"
 	check(t, shop.Services(summary))
 

@@ -18,8 +18,8 @@ const (
 )
 
 // slot is a horizontal piece of a link, as wide as a label. A gap's slots are stacked
-// just before the next column. A label is therefore near its arrowhead, and away
-// from the part of the gap in which links cross.
+// just before the next column, or just after the previous one if the link ends there.
+// A label is therefore near its arrowhead, and not beside another column's cards.
 type slot struct {
 	right, y, height int
 }
@@ -36,13 +36,17 @@ func (m *Map) placeLabels(g grid, columns []column, crossings []*crossing) {
 		var slots []*slot
 		for _, c := range slotted {
 			c.slot.right = right
+			if c.pointsLeft() {
+				c.slot.right = c.b.x + g.tail + LabelWidth
+			}
 			slots = append(slots, c.slot)
 		}
 		spread(slots, m.Height)
 
 		for _, c := range slotted {
 			if c.slot.height == labelPitch {
-				c.link.LabelX = right
+				c.link.LabelX = c.slot.right
+				c.link.PointsLeft = c.pointsLeft()
 				c.link.LabelY = c.slot.y
 				c.link.Labeled = true
 			}
@@ -91,12 +95,12 @@ func (m *Map) chooseSlots(g grid, crossings []*crossing) map[int][]*crossing {
 	return byGap
 }
 
-// preferredY is the height at which links do not cross between a slot and the next column.
+// pointsLeft reports whether the link ends at the column on the gap's left.
+func (c *crossing) pointsLeft() bool { return c.last && c.b.x <= c.a.x }
+
+// preferredY is the height at which links do not cross between a slot and the nearer column.
 func (c *crossing) preferredY() int {
-	switch {
-	case c.arc:
-		return (c.a.y + 3*c.b.y) / 4
-	case c.b.x < c.a.x:
+	if c.b.x < c.a.x && !c.last {
 		return c.a.y
 	}
 	return c.b.y

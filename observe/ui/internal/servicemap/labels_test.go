@@ -3,8 +3,11 @@ package servicemap
 import (
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"testing"
+
+	"causeway/observe/flow"
 )
 
 func labelBox(l *Link) Box {
@@ -73,5 +76,35 @@ func TestLabelsOfRandomGraphsDoNotCollide(t *testing.T) {
 	}
 	if labels < 1000 {
 		t.Errorf("only %d labels were placed", labels)
+	}
+}
+
+func TestLabelsStayBesideTheirCards(t *testing.T) {
+	// Each namespace calls itself in another cluster, and its neighbors in both directions.
+	var edges []flow.Edge
+	vertex := func(cluster string, namespace, workload int) flow.Vertex {
+		return flow.Vertex{Cluster: cluster, Namespace: fmt.Sprint("ns", namespace), Workload: fmt.Sprint("w", workload)}
+	}
+	for namespace := range 4 {
+		for workload := range 10 {
+			from := vertex("east", namespace, workload)
+			for _, to := range []flow.Vertex{vertex("west", namespace, workload), vertex("east", (namespace+1)%4, workload)} {
+				edges = append(edges, flow.Edge{From: from, To: to, Connections: 1})
+			}
+		}
+	}
+	m := Build(edges, Filter{})
+	if n := checkLabels(t, m); n != 8 || m.Collapsed == 0 {
+		t.Fatalf("got %d labels on a map that groups %d workloads", n, m.Collapsed)
+	}
+
+	for _, l := range m.Links {
+		label := labelBox(l)
+		away := func(c *Card) int {
+			return max(c.X-label.X-label.W, label.X-c.X-c.W) + distance(l.LabelY, c.Y+c.H/2)
+		}
+		if nearest := slices.MinFunc(m.Cards, func(a, b *Card) int { return away(a) - away(b) }); nearest.Vertex != l.To {
+			t.Errorf("the label of %v → %v is beside %v", l.From, l.To, nearest.Vertex)
+		}
 	}
 }

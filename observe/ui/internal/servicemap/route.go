@@ -88,9 +88,9 @@ func (c *crossing) path(height int) string {
 	in := point{c.slot.right - LabelWidth, c.slot.y}
 	out := point{c.slot.right, c.slot.y}
 	switch {
-	case c.arc: // It turns under its label.
-		out.x -= LabelHeight
-		in = out
+	case c.arc: // It turns just beyond its label, and returns through it.
+		x := out.x + minBulge
+		return fmt.Sprintf("C%d %d %d %d %d %dL%d %d%s", x, a.y, x, out.y, out.x, out.y, in.x, in.y, curve(in, b))
 	case b.x < a.x:
 		in, out = out, in
 	}

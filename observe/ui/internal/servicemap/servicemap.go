@@ -34,16 +34,17 @@ const (
 // Filter selects the edges with a matching end.
 type Filter struct {
 	Cluster, Namespace string
-	// Search is a part of NAMESPACE/WORKLOAD or of a DNS name, in any case.
+	// Search is a part of NAMESPACE/WORKLOAD, NAMESPACE/SERVICE or a DNS name, in any case.
 	Search string
 	// Expanded lists the namespaces that are never collapsed.
 	Expanded []string
 }
 
-func (f Filter) matches(v flow.Vertex) bool {
-	name := strings.ToLower(v.Namespace + "/" + cmp.Or(v.Host, v.Workload))
+// matches takes the Service through which v was reached, or "".
+func (f Filter) matches(v flow.Vertex, service string) bool {
+	found := func(name string) bool { return strings.Contains(strings.ToLower(name), strings.ToLower(f.Search)) }
 	return (f.Cluster == "" || v.Cluster == f.Cluster) && (f.Namespace == "" || v.Namespace == f.Namespace) &&
-		strings.Contains(name, strings.ToLower(f.Search))
+		(found(v.Namespace+"/"+cmp.Or(v.Host, v.Workload)) || found(service))
 }
 
 // Map is a graph with positions.
@@ -104,6 +105,8 @@ type Link struct {
 	// there is no room for a label.
 	LabelX, LabelY int
 	Labeled        bool
+	// PointsLeft is set if the arrowhead is on the label's left.
+	PointsLeft bool
 }
 
 // Port is a destination port.
@@ -155,10 +158,11 @@ func Compare(a, b flow.Vertex) int {
 func Build(edges []flow.Edge, f Filter) *Map {
 	matches := map[flow.Vertex]bool{}
 	edges = slices.DeleteFunc(slices.Clone(edges), func(e flow.Edge) bool {
-		from := f.matches(e.From)
-		to := f.matches(e.To)
+		from := f.matches(e.From, "")
+		to := f.matches(e.To, e.Service)
 		if from || to {
-			matches[e.From], matches[e.To] = from, to
+			matches[e.From] = matches[e.From] || from
+			matches[e.To] = matches[e.To] || to
 		}
 		return !from && !to
 	})

@@ -23,16 +23,16 @@ const (
 func (m *Map) setTitles() {
 	names := map[string]map[string]bool{}
 	for _, c := range m.Cards {
-		short := shorten(c.name(), maxTitle)
+		short := Shorten(c.name(), maxTitle)
 		if names[short] == nil {
 			names[short] = map[string]bool{}
 		}
 		names[short][c.name()] = true
 	}
 	for _, c := range m.Cards {
-		c.Title = shorten(c.name(), maxTitle)
+		c.Title = Shorten(c.name(), maxTitle)
 		if len(names[c.Title]) > 1 {
-			c.Title = shorten(c.name(), maxName)
+			c.Title = Shorten(c.name(), maxName)
 		}
 	}
 }
@@ -47,8 +47,8 @@ func (c *Card) name() string {
 	return cmp.Or(c.Host, c.Workload, c.Namespace, "external hosts")
 }
 
-// shorten keeps both ends of a name, because that is where names differ most.
-func shorten(name string, limit int) string {
+// Shorten keeps both ends of a name, because that is where names differ most.
+func Shorten(name string, limit int) string {
 	runes := []rune(name)
 	if len(runes) <= limit {
 		return name
@@ -74,7 +74,7 @@ func textWidth(text string) int {
 
 // width has room for the card's title, and for that of a frame around it alone.
 func (c *Card) width() int {
-	width := max(cardMargins+textWidth(c.Title), textWidth(shorten(c.frame(), maxName))+toggleWidth)
+	width := max(cardMargins+textWidth(c.Title), textWidth(Shorten(c.frame(), maxName))+toggleWidth)
 	switch {
 	case c.Workload == "":
 		return max(width, minCardWidth-8) + toggleWidth
