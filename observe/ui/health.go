@@ -117,6 +117,8 @@ func (h *health) setTitle(m *mesh, clusters []clusterCard, services serviceTable
 	switch {
 	case traffic.unchecked != "":
 		h.Subtitle += " · traffic is not checked: " + traffic.unchecked
+	case len(services.uncheckedIn) > 0:
+		h.Subtitle += " · traffic is not checked in " + some(services.uncheckedIn)
 	case traffic.window > 0:
 		h.Subtitle += " · traffic of the last " + period(traffic.window)
 	}
@@ -150,7 +152,7 @@ func (h *health) setTitle(m *mesh, clusters []clusterCard, services serviceTable
 	case traffic.loading:
 		h.Tone = idle
 		h.Title = "The clusters are up"
-	case traffic.unchecked != "" || len(m.peers.unknown) > 0:
+	case traffic.unchecked != "" || len(services.uncheckedIn) > 0 || len(m.peers.unknown) > 0:
 		h.Tone = info
 		h.Title = "The clusters are up"
 	default:

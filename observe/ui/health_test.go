@@ -70,6 +70,14 @@ func TestSilentPeerIsNotHealthy(t *testing.T) {
 	await(t, start(t, Source{m.agent("east")}), "The clusters are up", "traffic of the last 1 min · no report from north")
 }
 
+func TestUncheckedTrafficIsNotHealthy(t *testing.T) {
+	t.Parallel()
+	m := newMesh(t)
+	west := m.agent("west")
+	west.Flows = flow.Off("west/node1")
+	await(t, start(t, Source{m.agent("east")}, Source{west}), "The clusters are up", "traffic is not checked in west")
+}
+
 func TestHeadlineCountsAllProblems(t *testing.T) {
 	t.Parallel()
 	m := newMesh(t)

@@ -63,6 +63,7 @@ func (s *server) overviewPage(r *request) (*page, error) {
 
 	r.mesh.peers = peers
 	v.Services = r.mesh.serviceTable(summaries, currentTraffic(graph), "", overviewServices)
+	v.Services.uncheckedIn = r.mesh.withoutFlows(graph.value)
 	if graph.err != nil {
 		graph.value = flow.Graph{}
 	}
@@ -76,6 +77,17 @@ func (s *server) overviewPage(r *request) (*page, error) {
 		template: "overview", Title: "Overview", Section: "overview", Every: overviewEvery, Data: v,
 		explained: v.Health.silent,
 	}, nil
+}
+
+// withoutFlows names the queried clusters, and their nodes, whose traffic a graph lacks.
+func (m *mesh) withoutFlows(g flow.Graph) (names []string) {
+	for _, n := range g.Missing {
+		if m.viewOf(clusterOf(n.Node)) != nil {
+			names = append(names, strings.TrimSuffix(n.Node, "/"))
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
 }
 
 // dropTable is the input of the template "drop-table".

@@ -34,6 +34,8 @@ type serviceTable struct {
 	// global includes the hidden Services.
 	global  map[string]bool
 	traffic traffic
+	// uncheckedIn names the clusters and nodes that traffic lacks.
+	uncheckedIn []string
 	// failing has all Services with a problem, also the hidden ones.
 	failing []serviceRow
 	// explained are the targets whose failures follow from a known cause.

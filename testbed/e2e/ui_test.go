@@ -118,8 +118,23 @@ func TestUI(t *testing.T) {
 	p.Open(west)
 	p.Eval("window.loadedOnce = true")
 
+	// West reaches both sides of this partition.
+	if err := bed.Partition(t.Context(), testbed.Partition{A: "east", B: "north", Loss: 100}); err != nil {
+		t.Fatal(err)
+	}
+	p.WaitText("h1", "east and north cannot reach each other")
+	p.Wait(`document.querySelectorAll(".topology line.bad").length === 1`)
+	if err := bed.Heal(t.Context(), "east", "north"); err != nil {
+		t.Fatal(err)
+	}
+	p.Wait(`!document.querySelector(".topology line.bad")`)
+
 	kill(testbed.Victim{Kind: "agent", Cluster: "west", Node: "node1"})
 	p.WaitText("#agents", "west/node2")
+	if err := bed.Start(t.Context(), testbed.Victim{Kind: "agent", Cluster: "west", Node: "node1"}); err != nil {
+		t.Fatal(err)
+	}
+	p.WaitText("#agents", "west/node1")
 	if p.Eval("window.loadedOnce") != "true" {
 		t.Error("the page was reloaded")
 	}
