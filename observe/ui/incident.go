@@ -203,6 +203,7 @@ func (h *health) addTrouble(m *mesh, in outage, t serviceTable) serviceTable {
 	}
 	t.failing = unexplained
 
+	slices.SortStableFunc(h.Services, func(a, b eventRow) int { return cmp.Compare(a.Tone, b.Tone) })
 	shown := min(len(h.Services), troubleRows)
 	for _, row := range h.Services[shown:] {
 		h.MoreServices += 1 + len(row.Alike) + row.MoreAlike

@@ -12,7 +12,7 @@ func TestSearchFindsIdleServices(t *testing.T) {
 	m.more = []serviceSpec{{name: "shop/archive", local: true}, {name: "payments/archive", local: true}}
 	base := start(t, m.sources()...)
 
-	page := await(t, base+"/services?q=ARCH", "No global Service matches", "payments/archive", "shop/archive")
+	page := await(t, base+"/services?q=ARCHIV", "No global Service matches", "payments/archive", "shop/archive")
 	if n := strings.Count(textOf(page), "shop/archive"); n != 1 {
 		t.Errorf("a Service of three clusters is listed %d times", n)
 	}
