@@ -133,6 +133,7 @@ func (p *proxy) forwardTCP(client *exchange.Client, s *server) {
 		Began: time.Now(), Route: s.route,
 	}
 	p.observer.Begin(client.Port, exchange.TCP)
+	p.observer.Forwarding(&record)
 	s.attempt.Responded(balance.Success, false)
 
 	done := make(chan struct{})

@@ -49,13 +49,17 @@ func (f Failure) Matches(values ...Failure) bool {
 	return f != "" && (slices.Contains(values, f) || slices.Contains(values, AnyFailure))
 }
 
+// DeniedAtBackend stands in for a proxy's reason if the response has come from the proxy
+// of the backend's network policy.
+const DeniedAtBackend = "denied by the backend's policy"
+
 // RequestFailure classifies a request by its HTTP status (0 without a response),
 // its gRPC status (-1 without one), and the reason if the proxy itself responded
 // or aborted. A client's error, such as 404 or NOT_FOUND, is no failure.
 func RequestFailure(status, grpc int, local string) Failure {
 	switch local {
 	case "denied by policy", "source not allowed", "access control needs HTTP", "client certificate required",
-		"client certificate rejected", "rate limited", "too many connections", "too many concurrent requests":
+		"client certificate rejected", "rate limited", "too many connections", "too many concurrent requests", DeniedAtBackend:
 		return FailureDenied
 	case "no backend":
 		return FailureNoBackend

@@ -64,10 +64,10 @@ func (w workload) vertex() Vertex {
 	return Vertex{Cluster: w.cluster, Namespace: w.namespace, Workload: w.name}
 }
 
-func keyOf(r *Record) seriesKey {
+func keyOf(r *Record, w Witness) seriesKey {
 	key := seriesKey{
 		from: workloadOf(r.Source), to: workloadOf(r.Destination), host: r.Destination.Host(),
-		protocol: r.Protocol, port: r.Destination.Port, ingress: r.Direction == Ingress,
+		protocol: r.Protocol, port: r.Destination.Port, ingress: !r.atSource(w),
 	}
 	if r.Service != nil {
 		key.service = r.Service.Name
@@ -120,42 +120,36 @@ var edgeSeed = maphash.MakeSeed()
 
 // tallyOf returns what a record adds to its edge. Bytes come from connections
 // only, because a request's bytes are part of a connection's.
-func tallyOf(r *Record, failure outcome.Failure) (t Tally) {
-	if failure != "" && !r.Relayed() {
-		t.Failures.Add(failure, 1)
-	}
-	if r.Kind == KindRequest && r.Request != nil {
-		t.Requests = 1
-		t.Latency = r.Request.Latency
-		if r.Request.Status == statusSwitchingProtocols {
-			t.Latency = 0 // It is the lifetime of a WebSocket.
-		}
-		if failure != "" && failure != outcome.FailureDenied {
-			t.Errors = 1
-		}
-	}
+func tallyOf(r *Record, c Count) (t Tally) {
 	switch {
 	case r.Verdict == Dropped && r.Kind == KindDrop:
 		t.Drops = 1
 	case r.Verdict == Dropped && r.Kind != KindConnection:
 		t.Drops = 1
 		t.Denials = 1
-	case r.Kind == KindConnection && r.Verdict != Redirected && r.Destination.who().WorkloadKind != ServiceKind:
-		// Of a proxied or forwarded connection, the leg to the backend counts.
+	case r.Kind == KindConnection && !r.EndsAtProxy():
 		t.Counts = r.Added
-		if r.Event == Opened {
-			t.Connections = 1
+	}
+	if c.Witness == Proxy {
+		return t
+	}
+
+	if c.Failure != "" {
+		t.Failures.Add(c.Failure, 1)
+	}
+	if c.Connection {
+		t.Connections = 1
+	}
+	if c.Request && r.Request != nil {
+		t.Requests = 1
+		if r.Request.Status != statusSwitchingProtocols { // It would be the lifetime of a WebSocket.
+			t.Latency = r.Request.Latency
+		}
+		if c.Failure != "" && c.Failure != outcome.FailureDenied {
+			t.Errors = 1
 		}
 	}
 	return t
-}
-
-// Relayed reports whether r is of an external client's connection that this node
-// forwards to a backend on another node. The leg to the backend has the same
-// traffic and failures, so sums leave this one out.
-func (r *Record) Relayed() bool {
-	return r.Kind == KindConnection && r.Direction == Ingress && r.Verdict != Redirected &&
-		r.Destination.who().WorkloadKind == ServiceKind
 }
 
 // Vertex returns the end's vertex in a graph, without a Host.
@@ -173,15 +167,18 @@ func (e End) Host() string {
 	return ""
 }
 
-func (t *edgeTable) add(r *Record, failure outcome.Failure, now time.Time) {
-	tally := tallyOf(r, failure)
+func (t *edgeTable) add(r *Record, now time.Time) {
+	count := r.Count()
+	tally := tallyOf(r, count)
 	if tally == (Tally{}) {
 		return
 	}
 	t.sweep(now)
-	t.services.add(r, &tally, now)
+	if count.Witness != Backend {
+		t.services.add(r, &tally, now)
+	}
 
-	s := t.find(keyOf(r), now)
+	s := t.find(keyOf(r, count.Witness), now)
 	if s == nil {
 		return
 	}

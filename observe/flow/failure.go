@@ -174,9 +174,11 @@ const (
 	FailingRatio = 0.05
 )
 
-// Attempts returns the number of connections and requests, or of failures if that
-// is larger: a connection that its source's node rejects is never opened.
-func (t Tally) Attempts() uint64 { return max(t.Connections+t.Requests, t.Failures.Total()) }
+// Attempts returns the number of connections and requests, or of failures if that is
+// larger: they include DNS queries, and connections that opened before the window.
+func (t Tally) Attempts() uint64 {
+	return max(t.Connections-min(t.Connections, t.Carriers)+t.Requests, t.Failures.Total())
+}
 
 // Failing reports whether enough has failed to tell an operator.
 func (t Tally) Failing() bool {

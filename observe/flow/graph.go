@@ -24,10 +24,7 @@ func MergeGraphs(graphs ...Graph) Graph {
 		merged.Series = append(merged.Series, g.Series...)
 		merged.Restarted = append(merged.Restarted, g.Restarted...)
 		for _, e := range g.Edges {
-			key := e.EdgeKey
-			key.Service = ""
-			key.Gateway = Vertex{}
-			key.Route = ""
+			key := e.direct()
 			groups[key] = addEdge(groups[key], e)
 		}
 	}
@@ -51,8 +48,6 @@ func addEdge(group []Edge, e Edge) []Edge {
 	if e.Egress == (Tally{}) && e.Ingress == (Tally{}) {
 		e.Egress = e.Tally
 	}
-	e.Egress.deriveFailures()
-	e.Ingress.deriveFailures()
 	for i := range group {
 		if group[i].EdgeKey == e.EdgeKey {
 			group[i].Egress.Add(e.Egress)
@@ -63,79 +58,6 @@ func addEdge(group []Edge, e Edge) []Edge {
 	return append(group, e)
 }
 
-// deriveFailures completes the tally of an agent that does not count by kind.
-func (t *Tally) deriveFailures() {
-	if t.Failures == (Failures{}) {
-		t.Failures.Denied = t.Denials
-		t.Failures.HTTP = t.Errors
-	}
-}
-
-// countOnce computes the tallies of edges that differ only in Service, gateway
-// and route. Each gets its egress counts, and the destination's drops. What the
-// destination has counted beyond the sum of the egress counts goes to the edge that
-// it was counted for. If that has no Service, it goes to the source's busiest.
-func countOnce(group []Edge) []Edge {
-	slices.SortFunc(group, func(a, b Edge) int {
-		return cmp.Or(cmp.Compare(b.Egress.traffic(), a.Egress.traffic()),
-			cmp.Compare(b.Egress.activity(), a.Egress.activity()), compareEdges(b, a))
-	})
-	busiest := &group[0]
-	var egress, ingress Tally
-	for i := range group {
-		e := &group[i]
-		egress.Add(e.Egress)
-		ingress.Add(e.Ingress)
-		if i > 0 && e.Service == "" && e.Gateway == (Vertex{}) && e.Route == "" && busiest.Egress != (Tally{}) {
-			busiest.Ingress.Add(e.Ingress)
-			e.Ingress = Tally{}
-		}
-	}
-	// The busiest comes last, because its Ingress includes the others' traffic.
-	rest := ingress.beyond(egress)
-	for i := len(group) - 1; i >= 0; i-- {
-		e := &group[i]
-		own := e.Ingress.beyond(e.Egress)
-		excess := own.beyond(rest)
-		excess.Drops = 0
-		excess.Denials = 0
-		excess.Failures.Denied = 0
-		excess.Failures.NoBackend = 0
-		excess.Failures.Dropped = 0
-		own = own.beyond(excess)
-		rest = rest.beyond(own)
-		e.Tally = e.Egress
-		e.Add(own)
-	}
-	explainUnanswered(group)
-	return slices.DeleteFunc(group, func(e Edge) bool { return e.Tally == Tally{} })
-}
-
-// explainUnanswered counts a connection that its destination has denied only as
-// denied, and on the edge of the Service that its source dialed.
-func explainUnanswered(group []Edge) {
-	var spare uint64 // of the first edge's denials
-	for i := range group {
-		e := &group[i]
-		first := &group[0]
-		explained := min(e.Ingress.Failures.Denied, e.Failures.Unanswered)
-		e.Failures.Unanswered -= explained
-		if i == 0 {
-			spare = min(e.Ingress.Failures.Denied-explained, e.Ingress.Denials, e.Ingress.Drops)
-			continue
-		}
-		n := min(spare, e.Failures.Unanswered)
-		spare -= n
-		e.Failures.Unanswered -= n
-		first.Failures.Denied -= n
-		first.Denials -= n
-		first.Drops -= n
-		e.Failures.Denied += n
-		e.Denials += n
-		e.Drops += n
-	}
-}
-
 // Add adds the counts of o to t.
 func (t *Tally) Add(o Tally) {
 	t.Packets += o.Packets
@@ -144,6 +66,7 @@ func (t *Tally) Add(o Tally) {
 	t.ReplyBytes += o.ReplyBytes
 	t.Connections += o.Connections
 	t.Requests += o.Requests
+	t.Carriers += o.Carriers
 	t.Errors += o.Errors
 	t.Latency += o.Latency
 	t.Drops += o.Drops
@@ -154,27 +77,6 @@ func (t *Tally) Add(o Tally) {
 			*sums[i] += *n
 		}
 	}
-}
-
-// beyond returns the part of t that the other end has not counted. That
-// includes all drops, because a packet is dropped only once.
-func (t Tally) beyond(o Tally) Tally {
-	t.Packets -= min(t.Packets, o.Packets)
-	t.Bytes -= min(t.Bytes, o.Bytes)
-	t.ReplyPackets -= min(t.ReplyPackets, o.ReplyPackets)
-	t.ReplyBytes -= min(t.ReplyBytes, o.ReplyBytes)
-	t.Connections -= min(t.Connections, o.Connections)
-	t.Requests -= min(t.Requests, o.Requests)
-	t.Errors -= min(t.Errors, o.Errors)
-	t.Latency -= min(t.Latency, o.Latency)
-	o.Failures.Denied = 0
-	o.Failures.NoBackend = 0
-	o.Failures.Dropped = 0
-	counted := o.Failures.counters()
-	for i, n := range t.Failures.counters() {
-		*n -= min(*n, *counted[i])
-	}
-	return t
 }
 
 // traffic counts what the destination's end sees too.

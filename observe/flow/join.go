@@ -53,6 +53,19 @@ type Connection struct {
 	Policies []Policy `json:"policies,omitempty"`
 	// Authenticated means that at least one end has authenticated the other.
 	Authenticated bool `json:"authenticated,omitempty"`
+
+	// counts is set if one of the records at the end nearest to the client counts.
+	counts bool
+}
+
+// Counted reports whether this is a client's connection by [Record.Count], or will be
+// once its outcome is known.
+func (c *Connection) Counted() bool {
+	r := cmp.Or(c.Egress, c.Ingress)
+	if r.witness() == Proxy {
+		return false
+	}
+	return c.counts || !(r.Moved || r.Repeat || (r.Kind == KindConnection && r.EndsAtProxy()))
 }
 
 // Moved reports whether the SYN has gone on to another backend; see [Record.Moved].
@@ -129,11 +142,14 @@ type half struct {
 	policies            []Policy
 	opened, ended       bool
 	authenticated       bool
+	counts              bool
 }
 
 // precedes reports whether r is of a later connection with the same ports.
 func (h *half) precedes(r *Record) bool {
 	switch {
+	case r.Proxied || h.latest.Proxied:
+		return true // It is the only record of its connection, and may lack the source port.
 	case h.ended:
 		// A connection ends once. The buffer of failures has only such records.
 		return r.Kind == KindPolicy || r.Event == Opened || r.Event == Closed || r.Event == Reset
@@ -156,6 +172,7 @@ func (h *half) absorb(later *half) {
 	h.service = cmp.Or(h.service, later.service)
 	h.policies = addPolicies(h.policies, later.policies)
 	h.authenticated = h.authenticated || later.authenticated
+	h.counts = h.counts || later.counts
 	h.opened = h.opened || later.opened
 	h.ended = later.ended
 }
@@ -175,6 +192,7 @@ func extend(halves []*half, r *Record) []*half {
 	h.service = cmp.Or(h.service, r.Service)
 	h.policies = addPolicies(h.policies, r.Policies)
 	h.authenticated = h.authenticated || r.Authenticated
+	h.counts = h.counts || r.Count().Connection
 	h.opened = h.opened || r.Event == Opened
 	h.ended = h.ended || r.Event == Closed || r.Event == Reset
 	return halves
@@ -225,8 +243,14 @@ func continues(p [2]*half, next *half) bool {
 
 func connect(egress, ingress *half) Connection {
 	first := cmp.Or(egress.first, ingress.first)
+	began := first.Time
+	// The source's first records may be overwritten, while the destination's denial is kept.
+	if ingress.first != nil && ingress.first.Time.Before(began) {
+		began = ingress.first.Time
+	}
 	return Connection{
-		Time: first.Time, Protocol: first.Protocol,
+		counts: egress.counts || (egress.first == nil && ingress.counts),
+		Time:   began, Protocol: first.Protocol,
 		Source: first.Source, Destination: cmp.Or(ingress.first, first).Destination,
 		Service: cmp.Or(egress.service, ingress.service),
 		Egress:  egress.latest, Ingress: ingress.latest, Drop: cmp.Or(egress.drop, ingress.drop),

@@ -32,6 +32,16 @@ func (r *Record) Shown() *Record {
 	return &shown
 }
 
+// PossibleServices returns the Services that the source may have dialed, for a record
+// that does not say. See [Who.Services].
+func (r *Record) PossibleServices() (all []*Service) {
+	to := r.Destination.who()
+	for _, name := range to.Services {
+		all = append(all, &Service{Name: lb.Name{Namespace: to.Namespace, Name: name}})
+	}
+	return all
+}
+
 // Unresolved returns the shown name of the Service that a DNS query has failed to
 // resolve, if there is one.
 func (r *Record) Unresolved() (lb.Name, bool) {

@@ -190,11 +190,14 @@ type Edge struct {
 	Ingress Tally `json:"ingress,omitzero"`
 }
 
-// Tally holds the counters of an edge.
+// Tally holds the counters of an edge. See [Record.Count] for what counts.
 type Tally struct {
 	Counts
 	Connections uint64 `json:"connections,omitempty"`
 	Requests    uint64 `json:"requests,omitempty"`
+	// Carriers are connections whose requests count in their place. Only [MergeGraphs]
+	// sets them, where a policy's proxy reads the requests.
+	Carriers uint64 `json:"carriers,omitempty"`
 	// Errors counts requests that failed, other than by a denial.
 	Errors uint64 `json:"errors,omitempty"`
 	// Latency is the sum over Requests, in nanoseconds.

@@ -99,6 +99,12 @@ type Record struct {
 	// Moved means that this backend refused the SYN or did not answer it, and that the
 	// source's node has sent it on to another of the Service's.
 	Moved bool `json:"moved,omitempty"`
+	// Repeat means that an earlier record has counted the client's connection, with
+	// another backend or another dropped packet.
+	Repeat bool `json:"repeat,omitempty"`
+	// Proxied marks a proxy's one record of a connection that it forwards without
+	// reading requests. The datapath records the two legs.
+	Proxied bool `json:"proxied,omitempty"`
 	// Reason is a drop reason, as in "clustermesh bpf drops".
 	Reason string `json:"reason,omitempty"`
 	// Detail explains Reason or Request.Local, for example with a TLS error. It
@@ -145,6 +151,10 @@ type Who struct {
 	Real netip.Addr `json:"realIP,omitzero"`
 	// Names are DNS names that the other end has resolved to this IP.
 	Names []string `json:"names,omitempty"`
+	// Services are set for a destination whose node has denied traffic without knowing
+	// what the client dialed. They are the shown names of those Services in Namespace
+	// that have this port as a backend.
+	Services []string `json:"services,omitempty"`
 	// Hint is set for a destination that is the real IP of a pod that has an alias
 	// IP here, as in "the real IP of west/shop/cart-0; use 244.0.1.5".
 	Hint string `json:"hint,omitempty"`

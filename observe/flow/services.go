@@ -16,8 +16,8 @@ const (
 	ringSteps = int64(MaxWindow/SeriesStep) + 1
 )
 
-// serviceTable counts one node's traffic to Services over time. Only the end that
-// chooses the backend knows the Service, so the nodes' counts can simply be added.
+// serviceTable counts one node's traffic to Services over time. It gets no record of
+// a [Backend], so the nodes' counts can simply be added.
 //
 // It does not use the edges' buckets, because a full edgeTable evicts idle edges.
 // After a failover, those are the ones that show where the traffic went before.

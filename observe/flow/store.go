@@ -82,7 +82,7 @@ func (s *Store) Add(records ...*Record) {
 		}
 		*slot = r
 		s.next++
-		s.edges.add(r, r.Failure(), now)
+		s.edges.add(r, now)
 	}
 	second := &s.rate[now.Unix()%int64(len(s.rate))]
 	if second.second != now.Unix() {

@@ -69,20 +69,12 @@ func (s *server) flowTable(r *request, sel selection, rows int) (flowTable, []no
 func fetchFlows(ctx context.Context, m *mesh, sel selection, rows int) (list flowList, err error) {
 	sel.query.Last = uint64(rows)
 	err = flowjoin.Observe(ctx, observers(m.views), sel.query, func(item flowjoin.Item) error {
-		var service *flow.Service
-		switch {
-		case item.Connection != nil:
-			service = item.Connection.Service
-		case item.Record != nil:
-			service = item.Record.Service
-			if name, ok := item.Record.Unresolved(); ok {
-				service = &flow.Service{Name: name}
-			}
-		default:
+		if item.Connection == nil && item.Record == nil {
 			list.add(item.Item)
 			return nil
 		}
-		if len(sel.services) == 0 || (service != nil && sel.includes(service.Name)) {
+		selected := func(s *flow.Service) bool { return sel.includes(s.Name) }
+		if len(sel.services) == 0 || slices.ContainsFunc(item.Services(), selected) {
 			list.items = append(list.items, item)
 		}
 		return nil

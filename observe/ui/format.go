@@ -150,11 +150,25 @@ type rates struct {
 	// Main is the most telling of the request, connection, byte and drop rates.
 	Main                                       string
 	Requests, Connections, Bytes, Errors, Mean string
-	// Errors is the percentage of requests that failed or else of connections,
+	// Errors is the percentage of connections and requests that failed,
 	// and ErrorKind the word that follows it.
 	ErrorKind, Drops string
 	// Tone is that of the whole, and ErrorTone that of Errors.
 	Tone, ErrorTone tone
+}
+
+// errorKind names a tally's failures in one word.
+func errorKind(t flow.Tally) string {
+	failed := t.Failures.Total()
+	if t.Errors == failed {
+		return "errors"
+	}
+	for kind, n := range t.Failures.All() {
+		if n == failed {
+			return failureLabels[kind].text
+		}
+	}
+	return "failed"
 }
 
 func ratesOf(t flow.Tally, window time.Duration) (r rates) {
@@ -171,21 +185,9 @@ func ratesOf(t flow.Tally, window time.Duration) (r rates) {
 		r.Requests, r.Mean = number(perSecond(t.Requests)), latency(t.Latency/time.Duration(t.Requests))
 		r.Main = r.Requests + " req/s"
 	}
-	percent := func(n, of uint64) string { return number(100*float64(n)/float64(max(of, n))) + "%" }
-	// The other kinds of failure are drops.
-	broken := flow.Failures{Refused: t.Failures.Refused, Unanswered: t.Failures.Unanswered, Reset: t.Failures.Reset}
-	switch failed, kind := broken.Total(), broken.Most(); {
-	case t.Errors > 0:
-		r.Errors = percent(t.Errors, t.Requests)
-		r.ErrorKind = "errors"
-	case failed > 0:
-		r.Errors = percent(failed, t.Connections)
-		r.ErrorKind = failureLabels[kind].text
-		if failed > max(broken.Refused, broken.Unanswered, broken.Reset) {
-			r.ErrorKind = "failed"
-		}
-	}
-	if r.Errors != "" {
+	if failed := t.Failures.Total(); failed > 0 {
+		r.Errors = number(100*float64(failed)/float64(t.Attempts())) + "%"
+		r.ErrorKind = errorKind(t)
 		r.ErrorTone = warn
 		if severity(t) == manyFailures {
 			r.ErrorTone = bad

@@ -245,6 +245,10 @@ func cleanEnd(e flow.End, of owner, aliases identity.Aliases) flow.End {
 	e = localized(e, of.Name, aliases)
 	cleanAll(maxName, &e.Node, &e.Namespace, &e.Pod, &e.Workload, &e.WorkloadKind)
 	e.Locality = e.Locality.Sanitized()
+	e.Services = slices.Clone(e.Services[:min(len(e.Services), maxList)])
+	for i := range e.Services {
+		cleanAll(maxName, &e.Services[i])
+	}
 	size := 0
 	labels := make(map[string]string, min(len(e.Labels), maxList))
 	for key, value := range e.Labels {

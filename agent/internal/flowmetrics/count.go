@@ -16,7 +16,8 @@ import (
 // An update adds one record to a table.
 type update struct {
 	*table
-	r *flow.Record
+	r      *flow.Record
+	counts flow.Count
 	// forward is from the record's source to its destination, and reverse the
 	// opposite.
 	forward, reverse path
@@ -28,7 +29,7 @@ func (t *table) count(r *flow.Record) {
 	from := r.Source.Vertex()
 	to := r.Destination.Vertex()
 	u := update{
-		table: t, r: r,
+		table: t, r: r, counts: r.Count(),
 		forward: path{ends: ends{from, to}, who: [2]*flow.Who{r.Source.Who, r.Destination.Who}},
 		reverse: path{ends: ends{to, from}, who: [2]*flow.Who{r.Destination.Who, r.Source.Who}},
 	}
@@ -47,7 +48,7 @@ func (t *table) count(r *flow.Record) {
 		u.drop()
 	}
 	u.verdict()
-	if result := resultOf(r); result != "" && r.DNS == nil && !r.Relayed() {
+	if result := resultOf(u.counts); result != "" && r.DNS == nil {
 		u.result(result)
 	}
 }
@@ -55,27 +56,26 @@ func (t *table) count(r *flow.Record) {
 // result counts how a connection or request went, by Service and by external host.
 func (u *update) result(result string) {
 	r := u.r
-	if r.Service != nil && u.countsForService() {
-		u.addResult(r.Service, result)
-		if r.Kind == flow.KindConnection && !endsAtProxy(r) {
-			switch outcome.Failure(result) {
-			case outcome.FailureRefused:
-				u.service(serviceFailures, 1, "CONNECTION_REFUSED")
-			case outcome.FailureUnanswered:
-				u.service(serviceFailures, 1, "NO_RESPONSE")
-			}
-		}
-	}
-	if r.Direction == flow.Egress && r.Request == nil && r.Destination.Identity == identity.World {
+	if r.Direction == flow.Egress && r.Request == nil && !r.Proxied && r.Destination.Identity == identity.World {
 		u.add(externalConnections, &u.forward, 1, values(result, "", "", ""))
 	}
-}
+	if r.Service == nil || u.counts.Witness != flow.Client {
+		return
+	}
 
-// endsAtProxy reports whether r is of the client's leg of a proxied or forwarded
-// connection. Only the leg to the backend counts.
-func endsAtProxy(r *flow.Record) bool {
-	who := r.Destination.Who
-	return r.Verdict == flow.Redirected || (who != nil && who.WorkloadKind == flow.ServiceKind)
+	u.addResult(r.Service, result)
+	if r.Kind == flow.KindConnection && u.counts.Connection && !r.EndsAtProxy() {
+		u.service(serviceConnections, 1, "")
+	}
+	switch failure := u.counts.Failure; {
+	case r.Request != nil:
+	case r.Verdict == flow.Dropped:
+		u.service(serviceFailures, 1, hubble.Event{Record: r}.DropReason().String())
+	case failure == outcome.FailureRefused:
+		u.service(serviceFailures, 1, "CONNECTION_REFUSED")
+	case failure == outcome.FailureUnanswered:
+		u.service(serviceFailures, 1, "NO_RESPONSE")
+	}
 }
 
 func (u *update) event(e hubble.Event) {
@@ -88,12 +88,8 @@ func (u *update) event(e hubble.Event) {
 }
 
 func (u *update) drop() {
-	r := u.r
 	e := hubble.Event{Record: u.r}
 	u.add(drops, &u.forward, 1, values(e.DropReason().String(), e.Protocol(), "", ""))
-	if r.Service != nil && r.Request == nil && r.DNS == nil {
-		u.service(serviceFailures, 1, e.DropReason().String())
-	}
 }
 
 func (u *update) connection() {
@@ -105,7 +101,7 @@ func (u *update) connection() {
 		u.icmp()
 	}
 	u.add(ports, &u.forward, r.Added.Packets, labels{values: [4]string{r.Protocol}, port: int32(r.Destination.Port)})
-	if !endsAtProxy(r) {
+	if !r.EndsAtProxy() {
 		u.clusters()
 		u.zones()
 		u.balanced()
@@ -189,30 +185,17 @@ func (u *update) clusters() {
 	}
 }
 
-// balanced counts a connection that was balanced at L4.
+// balanced counts the bytes of a connection that was balanced at L4.
 func (u *update) balanced() {
-	r := u.r
-	if r.Service == nil || r.Service.Upstream {
-		return
-	}
-	u.service(serviceReceived, r.Added.Bytes, "")
-	u.service(serviceSent, r.Added.ReplyBytes, "")
-	if r.Event == flow.Opened {
-		u.service(serviceConnections, 1, "")
+	if r := u.r; r.Service != nil && u.counts.Witness == flow.Client {
+		u.service(serviceReceived, r.Added.Bytes, "")
+		u.service(serviceSent, r.Added.ReplyBytes, "")
 	}
 }
 
 func (u *update) service(m id, n uint64, reason string) {
-	if s := u.r.Service; u.countsForService() {
-		u.add(m, &u.forward, n, values(s.Namespace, s.Name.Name, reason, ""))
-	}
-}
-
-// countsForService selects the client's end, or the server's if the client is
-// outside the mesh. A proxy's requests and connections have the Service at one end.
-func (u *update) countsForService() bool {
-	r := u.r
-	return r.Direction != flow.Ingress || u.forward.ends[0].Cluster == "" || r.Service.Upstream || r.Request != nil
+	s := u.r.Service
+	u.add(m, &u.forward, n, values(s.Namespace, s.Name.Name, reason, ""))
 }
 
 func (u *update) verdict() {

@@ -130,7 +130,7 @@ var metrics = [metricCount]metric{
 		"IP bytes between nodes from one zone to another or the same, counted at the client's node.",
 		"source_region", "source_zone", "destination_region", "destination_zone"),
 
-	serviceConnections: ownMetric("service_connections_total", "Connections to a Service that were balanced at L4.",
+	serviceConnections: ownMetric("service_connections_total", "Connections to a Service that were balanced at L4, or that a proxy forwards as they are, by their final backend.",
 		"service", "ENDS").joining(2),
 	serviceFailures: ownMetric("service_connection_failures_total",
 		"Connections to a Service that were refused, had no response or were dropped, as the client's node sees them.",

@@ -39,19 +39,15 @@ type serviceResult struct {
 }
 
 // resultOf returns what a record says about its connection or request, or "" for
-// nothing. Each has one result, but an established connection may be reset later.
-func resultOf(r *flow.Record) string {
-	if f := r.Failure(); f != "" {
-		return string(f)
-	}
+// nothing. Each has one result, but an established connection may break later.
+func resultOf(c flow.Count) string {
 	switch {
-	case r.Request != nil:
-	case r.Kind != flow.KindConnection || endsAtProxy(r):
-		return ""
-	case r.Protocol == "TCP" && r.Event != flow.Established, r.Protocol != "TCP" && r.Event != flow.Opened:
-		return ""
+	case c.Failure != "":
+		return string(c.Failure)
+	case c.Connection, c.Request:
+		return succeeded
 	}
-	return succeeded
+	return ""
 }
 
 func (t *table) addResult(s *flow.Service, result string) {

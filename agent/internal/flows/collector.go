@@ -5,6 +5,7 @@ package flows
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"time"
 
@@ -36,6 +37,7 @@ type Collector struct {
 	names      names
 	verdicts   verdicts
 	redirects  redirects
+	attempts   attempts
 	upstreams  upstreams
 	clusterIPs clusterIPs
 	realIPs    realIPs
@@ -101,6 +103,10 @@ func (c *Collector) refresh() <-chan struct{} {
 // be held.
 func (c *Collector) publish() {
 	c.batch = c.redirects.release(c.batch, c.names.now)
+	c.batch = c.attempts.release(c.batch, c.names.now)
+	// Without a Service, the datapath's record of the proxy's onward connection says the same.
+	c.batch = slices.DeleteFunc(c.batch, func(r *flow.Record) bool { return r.Proxied && r.Service == nil })
+
 	c.cfg.Store.Add(c.batch...)
 	for _, r := range c.batch {
 		c.cfg.Sink(r)

@@ -69,7 +69,10 @@ func (c *Collector) addEvent(e *datapath.FlowEvent) {
 		c.upstreams.learnDial(r)
 	}
 	c.nameClusterIP(r) // after the policies have been looked up, which see an external host
-	c.batch = append(c.batch, r)
+	if e.Kind == datapath.FlowVerdict {
+		c.names.backends.nameDenied(c.names.directory, r)
+	}
+	c.batch = c.attempts.add(c.batch, r, e, c.names.now)
 }
 
 func (c *Collector) nameClusterIP(r *flow.Record) {

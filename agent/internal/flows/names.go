@@ -18,6 +18,7 @@ type names struct {
 	*directory
 	self string // this node
 
+	backends  backends
 	ends      cache[endKey, *resolved]
 	frontends cache[frontendKey, frontend]
 	services  cache[flow.Service, *dialedService]

@@ -54,6 +54,11 @@ func (s *proxySink) Record(in *proxyrecord.Record) {
 		if in.Local != "" {
 			r.Verdict, r.Reason, r.Policies = flow.Dropped, printable(in.Local), nil
 		}
+	case in.Protocol == proxyrecord.ForwardedTCP:
+		r.Kind = flow.KindConnection
+		r.Event = flow.Established
+		r.Proxied = true
+		r.Policies = nil
 	case in.Protocol != proxyrecord.TCP:
 		r.Kind, r.Request = flow.KindRequest, c.request(in)
 		r.Total = flow.Counts{Bytes: uint64(max(in.In, 0)), ReplyBytes: uint64(max(in.Out, 0))}
@@ -67,6 +72,9 @@ func (s *proxySink) Record(in *proxyrecord.Record) {
 		r.Kind = flow.KindPolicy
 	default:
 		r.Kind, r.Verdict, r.Reason, r.Policies = flow.KindDrop, flow.Dropped, dropReason(in), nil
+	}
+	if !s.gateway {
+		c.names.backends.nameDenied(c.names.directory, r)
 	}
 	if in.Redirected && !in.Ingress {
 		if !isDNS {

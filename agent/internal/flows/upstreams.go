@@ -2,24 +2,17 @@ package flows
 
 import (
 	"net/netip"
-	"slices"
 	"time"
-
-	"github.com/cilium/statedb"
 
 	"causeway/identity"
 	"causeway/lb"
 	"causeway/observe/flow"
 )
 
-// backendLifetime limits how often a backend is looked up while targets change.
-const backendLifetime = time.Second
-
 // upstreams finds the Service for the connections from this node's proxies to
 // backends. The datapath does not know it, because a proxy dials the backend's IP.
 // A request's record comes too late: after the connection has timed out.
 type upstreams struct {
-	backends cache[netip.AddrPort, backendServices]
 	// dialed has the time at which a client last connected to an L7 Service.
 	dialed cache[dialKey, time.Time]
 	// routed has the Service of the latest request that a route sent to a backend.
@@ -27,13 +20,6 @@ type upstreams struct {
 	// open has the choice for each connection, which later dials must not change.
 	open   cache[upstreamKey, lb.Name]
 	shared cache[lb.Name, *flow.Service]
-}
-
-// backendServices are the proxied Services that have a backend.
-type backendServices struct {
-	names    []lb.Name
-	revision statedb.Revision
-	at       time.Time
 }
 
 type dialKey struct {
@@ -76,7 +62,7 @@ func (u *upstreams) complete(ns *names, r *flow.Record, established bool) {
 	key := upstreamKey{r.Source.Port, backendOf(r)}
 	name, _ := u.open.get(key)
 	if !established || name == (lb.Name{}) {
-		name = u.choose(ns.directory, r)
+		name = u.choose(ns, r)
 		u.open.put(key, name)
 	}
 	if name == (lb.Name{}) {
@@ -92,8 +78,8 @@ func (u *upstreams) complete(ns *names, r *flow.Record, established bool) {
 
 // choose prefers the backend's Service that the client has dialed last, then the
 // one whose route leads to the backend, and then the backend's only Service.
-func (u *upstreams) choose(d *directory, r *flow.Record) (name lb.Name) {
-	candidates := u.servicesOf(d, r)
+func (u *upstreams) choose(ns *names, r *flow.Record) (name lb.Name) {
+	candidates := ns.backends.servicesOf(ns.directory, r, true)
 	var latest time.Time
 	for _, c := range candidates {
 		if at, _ := u.dialed.get(dialKey{r.Source.Identity, c}); at.After(latest) {
@@ -109,26 +95,6 @@ func (u *upstreams) choose(d *directory, r *flow.Record) (name lb.Name) {
 		return candidates[0]
 	}
 	return name
-}
-
-func (u *upstreams) servicesOf(d *directory, r *flow.Record) []lb.Name {
-	t := d.tables
-	backend := backendOf(r)
-	revision := t.Targets.Revision(d.read) + t.Routes.Revision(d.read)
-	known, ok := u.backends.get(backend)
-	if ok && (known.revision == revision || d.now.Sub(known.at).Abs() < backendLifetime) {
-		return known.names
-	}
-	known = backendServices{revision: revision, at: d.now}
-	for _, row := range t.TargetsAt(d.read, identity.NodeName{Cluster: r.Destination.Cluster, Node: r.Destination.Node}) {
-		target := &row.Object
-		if target.Address == backend.Addr() && target.Number == backend.Port() &&
-			!slices.Contains(known.names, target.Port.Service) && get(d, t.Routes, lb.Route{Port: target.Port}) != nil {
-			known.names = append(known.names, target.Port.Service)
-		}
-	}
-	u.backends.put(backend, known)
-	return known.names
 }
 
 // fromProxy reports whether a source has this node's IP and another identity than

@@ -13,6 +13,7 @@ import (
 	"causeway/lb/l7/internal/balance"
 	"causeway/lb/l7/internal/silence"
 	"causeway/lb/l7/state"
+	"causeway/lb/outcome"
 	"causeway/policy"
 )
 
@@ -224,8 +225,19 @@ type Record struct {
 	// constant like "no backend". It is "" if the backend's response was
 	// forwarded.
 	Local string
+	// DeniedAtBackend is set if the forwarded response has the [DenialHeader].
+	DeniedAtBackend bool
 	// Route is the request's Plan.Route, or nil.
 	Route any
+}
+
+// Cause returns the reason by which the request is judged: Local, or else a denial
+// at the backend.
+func (r *Record) Cause() string {
+	if r.DeniedAtBackend && r.Local == "" {
+		return outcome.DeniedAtBackend
+	}
+	return r.Local
 }
 
 // StatusLeft is recorded for a watch or a long poll whose client has left before the

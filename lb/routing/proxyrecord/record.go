@@ -32,6 +32,9 @@ const (
 	GRPC
 	DNSOverUDP
 	DNSOverTCP
+	// ForwardedTCP is a connection that has reached a backend, and whose requests the
+	// proxy does not read. It is recorded at its start.
+	ForwardedTCP
 )
 
 // Record is a finished request or DNS query. After [Read], its slices are valid
@@ -235,7 +238,7 @@ func (d *decoder) record(r *Record, data []byte) bool {
 		r.CNAMEs = append(r.CNAMEs, d.name())
 	}
 	r.Detail = string(d.text(maxDetail))
-	return !d.failed && r.Protocol <= DNSOverTCP
+	return !d.failed && r.Protocol <= ForwardedTCP
 }
 
 func (d *decoder) take(n int) (taken []byte) {

@@ -116,6 +116,8 @@ func denial(a *attempt) finding {
 	id := EgressDenied
 	r := blocker
 	switch {
+	case a.reason() == outcome.DeniedAtBackend: // The backend's own record is missing.
+		id = IngressDenied
 	case a.reason() != "" && a.reason() != "denied by policy":
 		id = SourceDenied
 		policies = "a list of source ranges"
@@ -148,7 +150,11 @@ func denial(a *attempt) finding {
 		case id == DNSDenied:
 			what = "DNS traffic to " + workloadName(last.to)
 		}
-		return fmt.Sprintf("%s denies %s from %s, at %s on %s", policies, what, f.clients(), direction, last.record.Node),
+		where := fmt.Sprintf("%s on %s", direction, last.record.Node)
+		if last.reason() == outcome.DeniedAtBackend {
+			where = "ingress on " + path.Join(last.to.Cluster, last.to.Node)
+		}
+		return fmt.Sprintf("%s denies %s from %s, at %s", policies, what, f.clients(), where),
 			"if that is not intended, see the rules with " + fix
 	})
 	f.configured = true

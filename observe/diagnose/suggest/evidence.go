@@ -48,6 +48,8 @@ const dnsPort = 53
 // whose requests fail, has still needed a rule, so only some failures count.
 func evidenceOf(r *flow.Record) evidence {
 	switch failure := r.Failure(); {
+	case r.Proxied:
+		return 0 // Policies apply to the two legs, which have records of their own.
 	case r.Kind == flow.KindDrop && failure != "", failure == outcome.FailureNoBackend:
 		return dropped
 	case failure == outcome.FailureDenied && r.Request != nil && r.Verdict != flow.Dropped &&

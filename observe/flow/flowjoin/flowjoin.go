@@ -38,6 +38,27 @@ type Item struct {
 	Connection *Connection `json:"connection,omitempty"`
 }
 
+// Services returns the Service that the client has dialed or failed to resolve. For a
+// denial that only the backend's node has a record of, it returns the possible ones.
+func (item Item) Services() []*flow.Service {
+	r := item.nearestToClient()
+	if name, ok := r.Unresolved(); ok {
+		return []*flow.Service{{Name: name}}
+	}
+
+	dialed := r.Service
+	if c := item.Connection; c != nil {
+		dialed = c.Service
+		if c.Egress == nil && c.Drop != nil {
+			r = c.Drop
+		}
+	}
+	if dialed != nil {
+		return []*flow.Service{dialed}
+	}
+	return r.PossibleServices()
+}
+
 func (item Item) time() time.Time {
 	if item.Connection != nil {
 		return item.Connection.Time
@@ -231,7 +252,11 @@ func (r *reader) read(ctx context.Context, q flow.Query) (records []*flow.Record
 func (r *reader) settled(ctx context.Context, records []*flow.Record) ([]Item, error) {
 	ready := time.After(settleTime)
 	records, apart := r.takeApart(records)
-	groups, found := r.group(records)
+	denials, err := r.lookUpDenials(ctx, records)
+	if err != nil {
+		return nil, err
+	}
+	groups, found := r.group(records, denials)
 	var doubtful []*group
 	if err := r.lookUp(ctx, groups); err != nil {
 		return nil, err

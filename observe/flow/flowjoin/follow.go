@@ -156,7 +156,11 @@ func (f *follower) due(now time.Time) (records []*flow.Record) {
 }
 
 func (f *follower) flush(ctx context.Context, records []*flow.Record) error {
-	groups, found := f.group(records)
+	denials, err := f.lookUpDenials(ctx, records)
+	if err != nil {
+		return err
+	}
+	groups, found := f.group(records, denials)
 	var incomplete []*group
 	for _, g := range groups {
 		g.join(nil, nil)
@@ -167,6 +171,8 @@ func (f *follower) flush(ctx context.Context, records []*flow.Record) error {
 	if err := f.lookUp(ctx, incomplete); err != nil {
 		return err
 	}
+	// A joined denial has another ID than the record that has brought it here.
+	found = slices.DeleteFunc(found, func(item Item) bool { return f.replayed[idOf(item.Record)] })
 	for _, g := range groups {
 		for _, c := range f.selected(g) {
 			if f.note(c, g.matched) {

@@ -12,7 +12,8 @@ import (
 type selection struct {
 	// wire is the query for the agents. It selects at least one record of each
 	// connection that matches.
-	wire flow.Query
+	wire    flow.Query
+	fetched *flow.Matcher
 	// included applies only Include, and allowed only Exclude.
 	included, allowed *flow.Matcher
 	states            []flow.State
@@ -33,16 +34,35 @@ func newSelection(q Query) (s *selection, err error) {
 			f.Services = nil
 		}
 	}
+	s.widenForDenials(q.Include)
 	s.needsAll = slices.ContainsFunc(q.Exclude, splitsConnections)
 	if len(q.Include) > 0 {
 		// These could exclude the only records that Include matches.
 		s.wire.Exclude = slices.DeleteFunc(slices.Clone(q.Exclude), splitsConnections)
+	}
+	if s.fetched, err = s.wire.Compile(); err != nil {
+		return nil, err
 	}
 	if s.included, err = (flow.Query{Include: q.Include}).Compile(); err != nil {
 		return nil, err
 	}
 	s.allowed, err = flow.Query{Exclude: q.Exclude}.Compile()
 	return s, err
+}
+
+// widenForDenials adds the filters of [sentDenials], as far as a query has room.
+func (s *selection) widenForDenials(filters []flow.Filter) {
+	for _, f := range filters {
+		sent, needed := sentDenials(f)
+		if !needed {
+			continue
+		}
+		wider := s.wire
+		wider.Include = append(slices.Clip(wider.Include), sent)
+		if _, err := wider.Compile(); err == nil {
+			s.wire = wider
+		}
+	}
 }
 
 // tellsRecordsApart reports whether f has fields that differ between the records
@@ -59,13 +79,13 @@ func splitsConnections(f flow.Filter) bool {
 }
 
 // group sorts records by connection, and returns the selected requests and DNS
-// queries as they are.
-func (s *selection) group(records []*flow.Record) (groups []*group, others []Item) {
+// queries.
+func (s *selection) group(records []*flow.Record, denials map[recordID]denial) (groups []*group, others []Item) {
 	byKey := map[key]*group{}
 	for _, r := range records {
 		if !joinable(r) {
-			if len(s.states) == 0 && s.included.Match(r) && s.allowed.Match(r) {
-				others = append(others, Item{Record: r})
+			if selected := s.selectedRecord(r, denials); selected != nil {
+				others = append(others, Item{Record: selected})
 			}
 			continue
 		}
@@ -77,6 +97,38 @@ func (s *selection) group(records []*flow.Record) (groups []*group, others []Ite
 		byKey[k].matched = append(byKey[k].matched, r)
 	}
 	return groups, others
+}
+
+// selectedRecord returns a request or DNS query as it is shown, or nil.
+func (s *selection) selectedRecord(r *flow.Record, denials map[recordID]denial) *flow.Record {
+	var included bool
+	switch d, paired := denials[idOf(r)]; {
+	case len(s.states) > 0:
+		return nil
+	case !paired:
+		included = s.includes(*r, true)
+	case !isSentDenial(r) && s.fetched.Match(d.sent):
+		return nil // It is shown with that record.
+	default:
+		r = d.joined(d.received)
+		included = s.included.Match(r) || s.included.Match(d.joined(d.sent))
+	}
+	if !included || !s.allowed.Match(r) {
+		return nil
+	}
+	return r
+}
+
+// includes applies Include. If no record of the client's end is left, a denial matches
+// each Service of its destination.
+func (s *selection) includes(r flow.Record, withoutClient bool) bool {
+	if s.included.Match(&r) {
+		return true
+	}
+	return withoutClient && slices.ContainsFunc(r.PossibleServices(), func(possible *flow.Service) bool {
+		r.Service = possible
+		return s.included.Match(&r)
+	})
 }
 
 // takeApart removes the records that [Query.Apart] describes, and returns each as
@@ -111,7 +163,7 @@ func (s *selection) selected(g *group) (found []*Connection) {
 			if c.State == flow.StateDropped && r.Verdict != flow.Dropped {
 				whole.Verdict = "" // forwarded by one end is not forwarded
 			}
-			return s.included.Match(&whole)
+			return s.includes(whole, c.Egress == nil)
 		}
 		outcome := *c.Outcome()
 		outcome.Service = c.Service

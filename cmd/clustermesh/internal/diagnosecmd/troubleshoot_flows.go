@@ -31,7 +31,7 @@ const (
 
 // recentFlows is troubleshoot's summary of the flow records.
 type recentFlows struct {
-	// Connections and Requests, which includes DNS queries, count all that were read.
+	// Connections and Requests, which includes DNS queries, count those of clients.
 	Connections int           `json:"connections"`
 	Requests    int           `json:"requests,omitempty"`
 	Failures    []flowFailure `json:"failures,omitempty"`
@@ -62,6 +62,9 @@ type flowFailure struct {
 	Detail  string          `json:"detail"`
 	Count   int             `json:"count"`
 	Last    time.Time       `json:"last"`
+	// Uncounted marks failures on the way, such as those of a proxy's own connections.
+	// They may explain the clients' failures, but are not added to them.
+	Uncounted bool `json:"uncounted,omitempty"`
 
 	shownTo flow.Vertex
 }
@@ -251,15 +254,24 @@ func endOfItem(item flowjoin.Item) time.Time {
 func (r *recentFlows) summarize(items []flowjoin.Item) {
 	r.items = items
 	failures := map[flowFailure]flowFailure{}
-	for _, item := range items {
+	counted := flowjoin.Counted(items)
+	for i, item := range items {
 		ends := endsOf(item)
 		key := flowFailure{
 			From: ends.Source.Vertex(), To: ends.Destination.Vertex(),
-			shownTo: ends.Service.ShownEnd(ends.Destination).Vertex(),
-			Port:    fmt.Sprintf("%d/%s", ends.Destination.Port, ends.Protocol),
+			shownTo:   ends.Service.ShownEnd(ends.Destination).Vertex(),
+			Port:      fmt.Sprintf("%d/%s", ends.Destination.Port, ends.Protocol),
+			Uncounted: !counted[i],
 		}
-		if c := item.Connection; c != nil {
+		switch {
+		case key.Uncounted:
+		case item.Connection != nil:
 			r.Connections++
+		default:
+			r.Requests++
+		}
+
+		if c := item.Connection; c != nil {
 			once := *c
 			once.Drops = 0
 			if c.Drop != nil {
@@ -271,7 +283,6 @@ func (r *recentFlows) summarize(items []flowjoin.Item) {
 				key.Detail += ", then reset by the destination"
 			}
 		} else {
-			r.Requests++
 			key.Failure, key.Detail = ends.Failure(), failedRequestText(ends)
 		}
 		if key.Failure == "" {
@@ -322,7 +333,9 @@ func printRecentFlows(p *render.Printer, r *recentFlows) {
 	failures := 0
 	heading := "recent connections:"
 	for _, f := range r.Failures {
-		failures += f.Count
+		if !f.Uncounted {
+			failures += f.Count
+		}
 	}
 	if r.Requests > 0 {
 		heading = "recent connections and requests:"
@@ -336,6 +349,9 @@ func printRecentFlows(p *render.Printer, r *recentFlows) {
 	for _, f := range r.Failures[:min(len(r.Failures), maxFailureLines)] {
 		text := fmt.Sprintf("%d × %s → %s %s: %s; last %s ago",
 			f.Count, vertexText(f.From), vertexText(f.shownTo), f.Port, f.Detail, p.Age(f.Last))
+		if f.Uncounted {
+			text += " (on the way, not counted)"
+		}
 		p.Item("  ", render.Yellow, text)
 	}
 	if more := len(r.Failures) - maxFailureLines; more > 0 {

@@ -105,6 +105,9 @@ func (x *transfer) sendResponse(e *balance.Endpoint, u *upstream) balance.Outcom
 	}
 
 	x.record.Status = x.resp.status
+	if x.resp.status == http.StatusForbidden {
+		x.record.DeniedAtBackend = string(x.resp.find(exchange.DenialHeader)) == exchange.DenialValue
+	}
 	x.markResponding()
 	x.armBody(scopeBoth)
 	if err := x.deliverHead(part); err != nil {

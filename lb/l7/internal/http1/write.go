@@ -109,6 +109,10 @@ func (x *transfer) respond(status int, reason string, body []byte) {
 		out = out.addString("Allow: GET, HEAD, POST, PUT, DELETE, OPTIONS\r\n")
 	}
 
+	if exchange.IsDenial(reason) {
+		out = out.addString(exchange.DenialHeader + ": " + exchange.DenialValue + "\r\n")
+	}
+
 	out = addEdits(out, edits)
 	if c.closing {
 		out = out.addString("Connection: close\r\n")

@@ -1,6 +1,7 @@
 package http2
 
 import (
+	"net/http"
 	"slices"
 	"time"
 
@@ -78,6 +79,11 @@ func (s *stream) handleResponseHeaders(b *batch, fields []hpack.HeaderField, siz
 	s.record.GRPC = grpc
 	if !last {
 		s.record.GRPC = -1
+	}
+	if status == http.StatusForbidden || grpc > 0 {
+		s.record.DeniedAtBackend = slices.ContainsFunc(fields, func(f hpack.HeaderField) bool {
+			return f.Name == exchange.DenialHeader && f.Value == exchange.DenialValue
+		})
 	}
 
 	// The client gets this response, so no retry needs the request body.

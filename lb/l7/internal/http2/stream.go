@@ -552,6 +552,9 @@ func (s *stream) respond(b *batch, f *failure, body []byte) {
 		return
 	}
 	fields := f.fields(s.req.grpc, s.plan().ResponseEdits(), body)
+	if exchange.IsDenial(f.text) {
+		fields = append(fields, hpack.HeaderField{Name: exchange.DenialHeader, Value: exchange.DenialValue})
+	}
 	s.record.Status = f.status
 	if s.req.grpc {
 		s.record.Status = 200

@@ -135,7 +135,7 @@ func failureOf(r *exchange.Record) outcome.Failure {
 	if r.Protocol == exchange.TCP {
 		return ""
 	}
-	return outcome.RequestFailure(r.Status, r.GRPC, r.Local)
+	return outcome.RequestFailure(r.Status, r.GRPC, r.Cause())
 }
 
 // hasLatency is false for TCP connections and WebSockets, which have a lifetime.

@@ -6,13 +6,9 @@ import (
 
 	"causeway/lb"
 	"causeway/lb/l7/exchange"
-	"causeway/lb/l7/internal/balance"
 	"causeway/lb/routing/proxyrecord"
 	"causeway/policy"
 )
-
-// deniedByPolicy is the reason with which every engine rejects a denied request.
-var deniedByPolicy = balance.ErrForbidden.Error()
 
 var handshakeFailed = exchange.ErrHandshake.Error()
 
@@ -21,8 +17,28 @@ type outcomes interface {
 	Outcome(method, path []byte) (denied netip.AddrPort, audited bool)
 }
 
-// addRecord buffers a request for the agent's flow records. Forwarded TCP
-// connections are left to the datapath, which sees both of their legs.
+// Forwarding records the start of a TCP connection that the proxy forwards as it is.
+// The datapath sees both of its legs, but cannot tell them from those that carry
+// requests, which do not count as a client's connections.
+func (o *Observer) Forwarding(r *exchange.Record) {
+	c := r.Client
+	atBackend := c.Original != nil && c.Original.Direction == policy.Ingress
+	if atBackend || !o.cfg.Records.Enabled() || !o.cfg.Records.Admit() {
+		return
+	}
+
+	out := proxyrecord.Record{
+		Protocol: proxyrecord.ForwardedTCP, End: r.Began, Client: c.Address, Frontend: c.Frontend,
+		Backend: r.Endpoint.Address(), Service: o.serviceOf(r),
+	}
+	if c.Original != nil {
+		setOriginal(&out, c.Original)
+	}
+	o.cfg.Records.Add(&out)
+}
+
+// addRecord buffers a request for the agent's flow records, or a TCP connection that
+// was rejected or audited.
 func (o *Observer) addRecord(r *exchange.Record) {
 	c := r.Client
 	var denied netip.AddrPort
@@ -36,12 +52,12 @@ func (o *Observer) addRecord(r *exchange.Record) {
 	}
 
 	out := proxyrecord.Record{
-		Protocol: proxyrecord.Protocol(r.Protocol), Denied: r.Local == deniedByPolicy,
+		Protocol: proxyrecord.Protocol(r.Protocol), Denied: exchange.IsDenial(r.Local),
 		Audited: audited,
 		End:     r.Began.Add(r.Took), Took: r.Took, Client: c.Address, Frontend: c.Frontend,
 		Service: o.serviceOf(r),
 		Method:  r.Method, Host: proxyrecord.CleanHost(r.Host), Path: proxyrecord.CleanPath(r.Path),
-		Status: r.Status, GRPC: r.GRPC, Retries: r.Retries, In: r.In, Out: r.Out, Local: r.Local,
+		Status: r.Status, GRPC: r.GRPC, Retries: r.Retries, In: r.In, Out: r.Out, Local: r.Cause(),
 	}
 	out.TLS = terminatesTLS(c)
 	out.TraceID, out.Sampled = traceID(r.TraceParent)

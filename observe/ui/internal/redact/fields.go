@@ -98,10 +98,10 @@ var classes = sync.OnceValue(func() map[reflect.Type]class {
 		of[flow.Item](): {"Record Lost Nodes", ""},
 		of[flow.Record](): {
 			"Time Node Sequence Kind Event Verdict Direction Protocol Source Destination Service Total Added Flags " +
-				"ReplyFlags ICMP Encrypted Authenticated Overdue Moved Reason Detail Policies Request DNS", "",
+				"ReplyFlags ICMP Encrypted Authenticated Overdue Moved Repeat Proxied Reason Detail Policies Request DNS", "",
 		},
 		of[flow.End]():          {"IP Port Identity Who", ""},
-		of[flow.Who]():          {"Cluster Node Namespace Pod Workload WorkloadKind Labels Locality Real Names", "Hint"},
+		of[flow.Who]():          {"Cluster Node Namespace Pod Workload WorkloadKind Labels Locality Real Names Services", "Hint"},
 		of[identity.Locality](): {"Region Zone ZoneID", ""},
 		of[flow.Service]():      {"Name Import Address Upstream", ""},
 		of[flow.Counts]():       {"Packets Bytes ReplyPackets ReplyBytes", ""},
@@ -122,7 +122,7 @@ var classes = sync.OnceValue(func() map[reflect.Type]class {
 		of[flow.Edge]():    {"EdgeKey Tally Egress Ingress", ""},
 		of[flow.EdgeKey](): {"From To Service Protocol Port Gateway Route", ""},
 		of[flow.Vertex]():  {"Cluster Namespace Workload Host Kind", ""},
-		of[flow.Tally]():   {"Counts Connections Requests Errors Latency Drops Denials Failures", ""},
+		of[flow.Tally]():   {"Counts Connections Requests Carriers Errors Latency Drops Denials Failures", ""},
 		of[flow.Failures](): {
 			"Refused Unanswered Denied NoBackend Reset Truncated Abandoned HTTP GRPC Dropped Unresolved", "",
 		},
