@@ -149,7 +149,7 @@ func TestHopsLeadThroughTheGateway(t *testing.T) {
 		r.Request.Route = "HTTPRoute/web/shop"
 		add(world, shop, via("shop", r))
 	}
-	opened := tcp(Opened, tcpSYN, 0)
+	opened := tcp(Established, tcpSYN, handshake)
 	add(world, ingress, traffic(arriving(opened)))
 	add(ingress, shop, traffic(opened))
 	// Another Service selects the same pods. One of its clients was forwarded.
@@ -175,7 +175,7 @@ func TestHopsLeadThroughTheGateway(t *testing.T) {
 func TestGraphNamesABoundedNumberOfHosts(t *testing.T) {
 	s := NewStore(StoreConfig{Capacity: 1})
 	for i := range 1000 {
-		r := traffic(tcp(Opened, tcpSYN, 0))
+		r := traffic(tcp(Established, tcpSYN, handshake))
 		r.Destination.Who = &Who{Workload: "world", Names: []string{fmt.Sprint(i, ".test")}}
 		s.Add(r)
 	}
@@ -232,7 +232,7 @@ func TestSuccessesDoNotEvictFailures(t *testing.T) {
 func TestAddDoesNotAllocate(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := NewStore(StoreConfig{Capacity: 8})
-		for _, r := range []*Record{via("a", tcp(Opened, tcpSYN, 0)), via("a", response(200, ""))} {
+		for _, r := range []*Record{via("a", tcp(Established, tcpSYN, handshake)), via("a", response(200, ""))} {
 			if n := testing.AllocsPerRun(100, func() { s.Add(r) }); n != 0 {
 				t.Errorf("%s: %v allocations", r.Kind, n)
 			}

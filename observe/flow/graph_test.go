@@ -37,11 +37,12 @@ func TestGraphCountsSharedTrafficOnce(t *testing.T) {
 	}
 	east.Add(traffic(Record{Kind: KindConnection, Verdict: Redirected, Direction: Egress, Event: Opened, Added: counts}))
 	east.Add(traffic(Record{Kind: KindDrop, Verdict: Dropped, Direction: Egress, Service: shopService}))
+	east.Add(via("shop", tcp(Updated, tcpSYN, 0)))
 	west.Add(traffic(Record{Kind: KindPolicy, Verdict: Dropped, Direction: Ingress}))
 
 	want := Tally{
 		Packets: 6, Bytes: 300, ReplyPackets: 3, ReplyBytes: 2700,
-		Connections: 3, Requests: 4, Errors: 2, Latency: 4 * time.Second, Drops: 2, Denials: 1,
+		Connections: 5, Requests: 4, Errors: 2, Latency: 4 * time.Second, Drops: 2, Denials: 1,
 		Failures: Failures{HTTP: 1, GRPC: 1, Dropped: 1, Denied: 1},
 	}
 	merged := MergeGraphs(graphOf(t, west, 0), graphOf(t, east, 0))
@@ -51,7 +52,7 @@ func TestGraphCountsSharedTrafficOnce(t *testing.T) {
 	if again := MergeGraphs(merged, Graph{}); !reflect.DeepEqual(again, merged) {
 		t.Errorf("merged again: %+v, want %+v", again, merged)
 	}
-	if alone := graphOf(t, west, 0).Edges; len(alone) != 1 || alone[0].Connections != 3 {
+	if alone := graphOf(t, west, 0).Edges; len(alone) != 1 || alone[0].Connections != 4 {
 		t.Errorf("without the source's node: %+v", alone)
 	}
 }

@@ -57,6 +57,9 @@ func connection(d flow.Direction) (all []*flow.Record) {
 			r.Flags = step.flags
 			r.ReplyFlags = step.reply
 			r.Added = step.added
+			if d == flow.Ingress {
+				r.Service = nil // The backend's node does not know it.
+			}
 		}))
 	}
 	return all
@@ -153,10 +156,12 @@ func TestConnectionWithinANodeCountsOnce(t *testing.T) {
 			for _, r := range records {
 				r.Source.Who = c.from
 				r.Destination.Who = c.to
+				r.Service = &flow.Service{Name: lb.Name{Namespace: "shop", Name: "web"}}
 			}
 			expect(t, counted(DefaultSeries, records...), map[string]float64{
 				"causeway_cluster_connections_total": 1, "causeway_cluster_sent_bytes_total": 1100,
-				"causeway_cluster_received_bytes_total": 1100,
+				"causeway_cluster_received_bytes_total": 1100, "causeway_service_results_total": 1,
+				"causeway_service_connections_total": 1, "causeway_service_sent_bytes_total": 1000,
 			})
 		})
 	}
@@ -398,16 +403,18 @@ func TestServiceResults(t *testing.T) {
 		series != len(failureKinds)+1 {
 		t.Errorf("a healthy Service has %d series with the sum %v", series, sum)
 	}
-	silent := func(event flow.Event, overdue bool) *flow.Record {
+	silent := func(event flow.Event, overdue, upstream bool) *flow.Record {
 		return record(flow.KindConnection, func(r *flow.Record) {
 			r.Event = event
 			r.Flags = hubble.SYN
 			r.Overdue = overdue
-			r.Service.Upstream = true
+			r.Service.Upstream = upstream
 		})
 	}
 	for _, r := range []*flow.Record{
-		silent(flow.Opened, false), silent(flow.Updated, false), silent(flow.Closed, true),
+		silent(flow.Opened, false, false), silent(flow.Updated, false, false), silent(flow.Closed, true, false),
+		// The proxy's own connection fails with the request that it was for.
+		silent(flow.Opened, false, true), silent(flow.Updated, false, true), silent(flow.Closed, true, true),
 		request("GET", 503, false), request("GET", 404, false), request("GET", 101, false),
 	} {
 		m.Add(r)
@@ -417,7 +424,7 @@ func TestServiceResults(t *testing.T) {
 		"causeway_service_results_total,result=unanswered":              1,
 		"causeway_service_results_total,result=5xx":                     1,
 		"causeway_service_connection_failures_total,reason=NO_RESPONSE": 1,
-		"causeway_service_connections_total":                            1,
+		"causeway_service_connections_total":                            2,
 		"hubble_http_request_duration_seconds":                          2,
 	})
 }

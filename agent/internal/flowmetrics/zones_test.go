@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"causeway/identity"
+	"causeway/lb"
 	"causeway/observe/flow"
 )
 
@@ -24,7 +25,9 @@ func TestZonesCountEachByteOnce(t *testing.T) {
 	}
 	// Of a proxied connection's two legs, only the second leaves the node.
 	add(far, func(r *flow.Record) { r.Verdict = flow.Redirected })
-	add(far, func(r *flow.Record) { r.Service.Upstream = true })
+	add(far, func(r *flow.Record) {
+		r.Service = &flow.Service{Name: lb.Name{Namespace: "shop", Name: "web"}, Upstream: true}
+	})
 	add(client, func(r *flow.Record) { r.Destination.Cluster = "east" }) // on the same node
 	all := scrape(t, counted(DefaultSeries, records...))
 	for selector, want := range map[string]float64{

@@ -16,7 +16,7 @@ const (
 	// backendLifetime limits how often a backend is looked up while targets change.
 	backendLifetime = time.Second
 	// maxBackendServices bounds the Services that a record names for its destination.
-	maxBackendServices = 8
+	maxBackendServices = 16
 )
 
 // backends finds the Services that have a backend.
