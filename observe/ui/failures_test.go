@@ -188,3 +188,17 @@ func TestFailuresBehindKubeProxyCountOnce(t *testing.T) {
 		t.Errorf("%d targets fail, want only the Service", len(failing))
 	}
 }
+
+func TestErrorsTileHasEveryKindOfFailure(t *testing.T) {
+	for want, tally := range map[string]flow.Tally{
+		"100% denied":    {Connections: 30, Drops: 30, Denials: 30, Failures: flow.Failures{Denied: 30}},
+		"25% denied":     {Requests: 20, Connections: 20, Carriers: 20, Failures: flow.Failures{Denied: 5}},
+		"50% no backend": {Connections: 10, Drops: 5, Failures: flow.Failures{NoBackend: 5}},
+		"20% errors":     {Requests: 10, Errors: 2, Failures: flow.Failures{HTTP: 1, Truncated: 1}},
+		"30% failed":     {Requests: 5, Connections: 5, Errors: 1, Failures: flow.Failures{HTTP: 1, Refused: 2}},
+	} {
+		if r := ratesOf(tally, time.Minute); r.Errors+" "+r.ErrorKind != want {
+			t.Errorf("%+v: %s %s, want %s", tally, r.Errors, r.ErrorKind, want)
+		}
+	}
+}
