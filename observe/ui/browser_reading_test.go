@@ -68,6 +68,12 @@ func awaitRefreshes(p *browser.Page) {
 	p.Wait("window.refreshes > 3")
 }
 
+// lengthenClusters gives the clusters names of about 30 characters, which refreshes leave alone.
+const lengthenClusters = `document.querySelectorAll(".tag, .clusters strong").forEach((e) => {
+	e.textContent = "production-europe-payments-" + e.textContent;
+	e.toggleAttribute("data-keep");
+})`
+
 // With $RESULTS, it saves a screenshot of every page.
 func TestBrowserLongNames(t *testing.T) {
 	testenv.Release(t, testenv.Flows)
@@ -75,6 +81,13 @@ func TestBrowserLongNames(t *testing.T) {
 	m.addGateway(-time.Hour)
 	base := start(t, Source{m.agent("east")}, Source{m.agent("north")})
 	p := open(t, base)
+	check := func(screenshot string) {
+		p.WantReadable()
+		if dir := os.Getenv("RESULTS"); dir != "" {
+			p.Screenshot(filepath.Join(dir, screenshot))
+		}
+	}
+
 	for _, width := range []int64{1280, 390} {
 		p.Resize(width, 800)
 		for name, path := range map[string]string{
@@ -84,10 +97,9 @@ func TestBrowserLongNames(t *testing.T) {
 		} {
 			p.Open(base + path)
 			p.Wait(`!document.body.innerText.includes("Loading")`)
-			p.WantReadable()
-			if dir := os.Getenv("RESULTS"); dir != "" {
-				p.Screenshot(filepath.Join(dir, fmt.Sprintf("long-names-%s-%d.png", name, width)))
-			}
+			check(fmt.Sprintf("long-names-%s-%d.png", name, width))
+			p.Eval(lengthenClusters)
+			check(fmt.Sprintf("long-clusters-%s-%d.png", name, width))
 		}
 	}
 }
@@ -137,7 +149,7 @@ func TestBrowserTabReachesEdges(t *testing.T) {
 	testenv.Release(t, testenv.Flows)
 	m := newMesh(t)
 	m.send(few...)
-	p := open(t, start(t, m.sources()...)+"/map")
+	p := open(t, start(t, m.sources()...)+"/map?window=15m")
 	p.Wait(`document.querySelectorAll(".edge").length === 5`)
 	p.Eval(`document.getElementById("map").focus()`)
 
@@ -147,6 +159,7 @@ func TestBrowserTabReachesEdges(t *testing.T) {
 			continue
 		}
 		edges++
+		id := p.Eval("document.activeElement.id")
 		label := p.Eval("document.activeElement.textContent")
 		_, to, _ := strings.Cut(strings.Split(label, ",")[0], " → ")
 
@@ -154,7 +167,7 @@ func TestBrowserTabReachesEdges(t *testing.T) {
 		p.Wait(`document.activeElement.id === "panel"`)
 		p.WaitText("#panel h2", to)
 		p.Type("\x1b")
-		p.Wait(`!document.getElementById("panel") && document.activeElement.textContent === ` + quote(label))
+		p.Wait(`!document.getElementById("panel") && document.activeElement.id === ` + quote(id))
 	}
 	if edges != 5 {
 		t.Errorf("Tab reached %d of 5 edges", edges)

@@ -45,6 +45,8 @@ type fakeMesh struct {
 	silent  []flow.NodeState
 	// more are the Services beyond the shop's.
 	more []serviceSpec
+	// omitted is Status.MoreServices.
+	omitted int
 	// listsNoOthers makes the agents ignore the request for the Services that are not global.
 	listsNoOthers bool
 	// outageBegan is when every dead cluster was lost.
@@ -119,6 +121,7 @@ func (m *fakeMesh) status(cluster string) *api.Status {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	s.ProblemDetails = append(s.ProblemDetails, m.problems...)
+	s.MoreServices = m.omitted
 	for _, e := range m.troubled {
 		if e.Cluster == cluster {
 			s.Services = append(s.Services, e)

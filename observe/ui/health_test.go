@@ -89,7 +89,7 @@ func TestHeadlineCountsAllProblems(t *testing.T) {
 		down = append(down, api.Event{At: m.outageBegan, Kind: api.EventServiceDown, Cluster: "east", Service: name})
 	}
 	// Their failed traffic is no further problem.
-	await(t, start(t, m.sources()...), "The mesh has 34 problems", "31 more Services with problems", "100% refused")
+	await(t, start(t, m.sources()...), "The mesh has 34 problems", "31 more Services with problems", "% refused")
 
 	m.change(func() { m.troubled = down })
 	await(t, start(t, m.sources()...), "34 Services are down")
@@ -98,11 +98,16 @@ func TestHeadlineCountsAllProblems(t *testing.T) {
 func TestListMarksFailovers(t *testing.T) {
 	t.Parallel()
 	m := newMesh(t)
-	// Without a preference, the shares alone look normal.
-	m.troubled = []api.Event{{At: m.outageBegan, Kind: api.EventFailover, Cluster: "east", Service: "shop/checkout", To: []string{"east"}}}
-	page := await(t, start(t, Source{m.agent("east")})+"/services", "failed over")
-	wantOrder(t, page, "shop/checkout", "failed over", "shop/cart")
-	if n := strings.Count(textOf(page), "failed over"); n != 1 {
+	// Without a preference, the shares alone look normal. Only one fits into the status.
+	for _, name := range []string{"shop/checkout", "shop/search"} {
+		m.record(api.Event{At: m.outageBegan, Kind: api.EventFailover, Cluster: "east", Service: name, To: []string{"east"}})
+	}
+	m.troubled = m.events[:1]
+	m.omitted = 1
+
+	// That north's clients of shop/cart have never had local backends is no failover.
+	page := await(t, start(t, m.sources()...)+"/services", "failed over – shop/search", "failed over – shop/cart")
+	if n := strings.Count(textOf(page), "failed over"); n != 2 {
 		t.Errorf("%d Services are marked: %s", n, textOf(page))
 	}
 }

@@ -55,8 +55,10 @@ func (m *mesh) troubledServices() (all []api.Event) {
 	for _, v := range m.views {
 		all = append(all, v.status.Services...)
 	}
-	all = append(all, m.peers.services...)
+	return sortTroubled(append(all, m.peers.services...))
+}
 
+func sortTroubled(all []api.Event) []api.Event {
 	slices.SortStableFunc(all, func(a, b api.Event) int {
 		return cmp.Or(cmp.Compare(eventTone(a), eventTone(b)), cmp.Compare(a.Subject(), b.Subject()))
 	})

@@ -19,6 +19,8 @@ const wholeHistoryAge = 30 * time.Second
 type peerReports struct {
 	// links and services have the last event of each outage that has not ended.
 	links, services []api.Event
+	// omitted has the same for the queried clusters' Services that did not fit into a status.
+	omitted []api.Event
 	// unknown names the reachable clusters whose report is missing or old.
 	unknown []string
 }
@@ -27,7 +29,8 @@ type peerReports struct {
 func (s *server) peerReports(r *request) (reports peerReports) {
 	lost := r.mesh.lostClusters()
 	peers := slices.DeleteFunc(r.mesh.unqueried(), func(name string) bool { return lost[name] })
-	if len(peers) == 0 || r.mesh.stale {
+	truncated := slices.ContainsFunc(r.mesh.views, func(v view) bool { return v.status.MoreServices > 0 })
+	if (len(peers) == 0 && !truncated) || r.mesh.stale {
 		return reports
 	}
 
@@ -42,6 +45,13 @@ func (s *server) peerReports(r *request) (reports peerReports) {
 			})
 	})
 	recent := s.histories(r, "", overviewHistory)
+
+	for i, v := range r.mesh.views {
+		if v.status.MoreServices > 0 && isCurrent(recent[i], v.cluster()) {
+			events := slices.Concat(eventsOf(whole[i], v.cluster()), eventsOf(recent[i], v.cluster()))
+			reports.omitted = append(reports.omitted, v.omittedServices(events)...)
+		}
+	}
 
 	for _, peer := range peers {
 		var events []api.Event
@@ -67,6 +77,13 @@ func (s *server) peerReports(r *request) (reports peerReports) {
 		}
 	}
 	return reports
+}
+
+// omittedServices returns the outages of Services that the view's status does not list.
+func (v view) omittedServices(events []api.Event) []api.Event {
+	return slices.DeleteFunc(ongoing(events), func(e api.Event) bool {
+		return e.Service == "" || slices.ContainsFunc(v.status.Services, func(o api.Event) bool { return o.Service == e.Service })
+	})
 }
 
 // hasPeer reports whether the view's agent asks a cluster for its events.

@@ -9,7 +9,6 @@ import (
 	"sync"
 	"time"
 
-	"causeway/lb"
 	"causeway/observe/api"
 	"causeway/observe/flow"
 )
@@ -61,7 +60,7 @@ type serviceTrouble struct {
 func (m *mesh) troublesByService() map[string]serviceTrouble {
 	states := map[api.EventKind]string{api.EventServiceDown: "down", api.EventFailover: "failed over"}
 	all := map[string]serviceTrouble{}
-	for _, e := range m.troubledServices() {
+	for _, e := range sortTroubled(append(m.troubledServices(), m.peers.omitted...)) {
 		t, known := all[e.Subject()]
 		if !known {
 			t = serviceTrouble{State: cmp.Or(states[e.Kind], string(e.Kind)), Tone: eventTone(e)}
@@ -70,16 +69,6 @@ func (m *mesh) troublesByService() map[string]serviceTrouble {
 		all[e.Subject()] = t
 	}
 	return all
-}
-
-// troubleOf finds the failovers that a status has left out, because it lists only some.
-func troubleOf(reports []serviceReport) serviceTrouble {
-	for _, r := range reports {
-		if r.Serving != nil && r.Serving.Code == lb.CodeFailover {
-			return serviceTrouble{"failed over", "For clients in " + r.cluster + ": " + r.Serving.String() + ".", warn}
-		}
-	}
-	return serviceTrouble{}
 }
 
 type backendCell struct {
@@ -185,7 +174,7 @@ func (m *mesh) serviceTable(
 	for _, name := range append(failing, healthy...)[:min(limit, len(reports))] {
 		row := m.serviceRow(reports[name])
 		row.Rates = traffic.rates(name)
-		row.Trouble = cmp.Or(troubles[name], troubleOf(reports[name]))
+		row.Trouble = troubles[name]
 		t.Rows = append(t.Rows, row)
 	}
 	for _, name := range failing {

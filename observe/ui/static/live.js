@@ -8,6 +8,8 @@ let paused = false;
 let pressed = false;
 /** Counts requests, so that a late response cannot replace a newer one. */
 let latest = 0;
+/** Counts the running navigations. A periodic refresh waits, because it would replace them. */
+let navigations = 0;
 
 /**
  * While paused, only the connection's state is updated.
@@ -41,11 +43,21 @@ function setOffline(offline) {
   document.getElementById("offline")?.toggleAttribute("hidden", !offline);
 }
 
+/** Applies the page of a URL that the user has changed, even while paused. */
+export async function navigate() {
+  navigations++;
+  try {
+    await refresh(true);
+  } finally {
+    navigations--;
+  }
+}
+
 /**
- * Fetches and applies the page. A user's navigation applies even while paused.
+ * Fetches and applies the page.
  * @param {boolean} navigated
  */
-export async function refresh(navigated) {
+async function refresh(navigated) {
   const request = ++latest;
   let response;
   let html;
@@ -93,6 +105,8 @@ export async function keepLive() {
     if (document.hidden) {
       await new Promise((resolve) => document.addEventListener("visibilitychange", resolve, { once: true }));
     }
-    await refresh(false);
+    if (navigations === 0) {
+      await refresh(false);
+    }
   }
 }

@@ -1,6 +1,6 @@
 // Pan, zoom and selection in the service map. The server does the layout.
 
-import { refresh } from "./live.js";
+import { navigate } from "./live.js";
 
 const margin = 16;
 const smallest = 0.05;
@@ -112,7 +112,7 @@ function onPoint(event) {
  */
 async function select(link) {
   history.pushState(null, "", link.getAttribute("href"));
-  await refresh(true);
+  await navigate();
   if (link.matches(".node, .edge")) {
     opener = link.id;
   }
@@ -179,7 +179,7 @@ export function startMap(page) {
   document.addEventListener("refreshed", update);
   document.addEventListener("refreshed", trace);
   window.addEventListener("resize", update);
-  window.addEventListener("popstate", () => refresh(true));
+  window.addEventListener("popstate", navigate);
   window.addEventListener("pointermove", onMove);
   page.addEventListener("click", onClick);
   page.addEventListener("keydown", onKey);
