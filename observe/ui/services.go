@@ -154,18 +154,20 @@ func (m *mesh) serviceTable(
 	}
 	diverted := func(r serviceReport) bool { return r.Serving != nil && r.Serving.Diverted() }
 	troubles := m.troublesByService()
-	var down, moved, usual []string
+	var down, failedOver, moved, usual []string
 	for _, name := range healthy {
 		switch {
 		case troubles[name].Tone == bad:
 			down = append(down, name)
-		case troubles[name].Tone == warn || slices.ContainsFunc(reports[name], diverted):
+		case troubles[name].Tone == warn:
+			failedOver = append(failedOver, name)
+		case slices.ContainsFunc(reports[name], diverted):
 			moved = append(moved, name)
 		default:
 			usual = append(usual, name)
 		}
 	}
-	healthy = slices.Concat(down, moved, usual)
+	healthy = slices.Concat(down, failedOver, moved, usual)
 	traffic.sort(failing)
 	traffic.sort(healthy)
 	for _, c := range m.clusters {
