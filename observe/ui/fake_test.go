@@ -388,14 +388,20 @@ func (m *fakeMesh) play(c call, r flow.Record, i int) {
 		m.stores["east"].Add(&r)
 		return
 	}
+	const syn, rstAck = 0x02, 0x14
+	dialed := r.Service
+	if c.fate == "refused" {
+		r.Flags = syn
+	}
+	if c.path != "" && dialed != nil {
+		r.Service = &flow.Service{Name: dialed.Name, Upstream: true}
+	}
 	add(flow.Egress, r)
 	switch c.fate {
 	case "refused":
-		const syn, rstAck = 0x02, 0x14
 		add(flow.Ingress, r)
 		r.Time = r.Time.Add(time.Millisecond)
 		r.Event = flow.Reset
-		r.Flags = syn
 		r.ReplyFlags = rstAck
 		add(flow.Egress, r)
 		add(flow.Ingress, r)
@@ -423,6 +429,7 @@ func (m *fakeMesh) play(c call, r flow.Record, i int) {
 		r.Kind = flow.KindRequest
 		r.Event = ""
 		r.Request = request
+		r.Service = dialed
 		add(flow.Egress, r)
 	}
 }
