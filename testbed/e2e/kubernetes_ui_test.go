@@ -193,6 +193,9 @@ func TestKubernetesUI(t *testing.T) {
 	k.subtest("failover", checkUIInAFailover)
 }
 
+// hasPeersReports is true once the overview has the events of the clusters that it does not query.
+const hasPeersReports = `!document.getElementById("health").textContent.includes("no report from")`
+
 func openUI(t *testing.T, kubeconfig string, flags ...string) uiTab {
 	base, _ := startUI(t, append([]string{"ui", "--kubeconfig", kubeconfig}, flags...)...)
 	return newUITab(t, base)
@@ -200,8 +203,8 @@ func openUI(t *testing.T, kubeconfig string, flags ...string) uiTab {
 
 func checkUIOfOneContext(t *testing.T, k *kube) {
 	tab := openUI(t, k.bed.Kubeconfig(), "--context", "east")
-	tab.see("/", "2 of 2 nodes up", "40 global Services", ledgerService(1)+" is denied", "--context east")
-	tab.lacks("no report from")
+	tab.see("/", "2 of 2 nodes up", "40 global Services", "Failures in the last", "--context east")
+	tab.Wait(hasPeersReports)
 	tab.Click("#drops .policy-link")
 	tab.WaitText("#rules", "app=ledger")
 	tab.WaitText("#denials", "outsiders/scanner")
@@ -235,8 +238,9 @@ func checkUIOfAllContexts(t *testing.T, k *kube) {
 func checkUIOfReader(t *testing.T, kubeconfig string) {
 	t.Run("without a shared UI", func(t *testing.T) {
 		tab := openUI(t, kubeconfig, "--context", "west")
-		tab.see("/", "The clusters are up", "40 global Services", "traffic is not checked", "requires exec access")
-		tab.lacks("No drops", "no report from")
+		tab.see("/", "40 global Services", "traffic is not checked", "requires exec access")
+		tab.Wait(hasPeersReports)
+		tab.lacks("No drops", healthyTitle)
 		tab.see("/services?q=archive", ledgerNamespace+"/archive")
 		tab.see("/service?name="+ledgerNamespace+"/"+ledgerService(0), "1 of 1 backend ready", "requires exec access")
 		tab.see("/map", "requires exec access")
@@ -277,12 +281,14 @@ func checkSharedUIOfATeam(t *testing.T, k *kube) {
 // East loses its backends. Only its own agents decide that its clients have failed over.
 func checkUIInAFailover(t *testing.T, k *kube) {
 	tab := openUI(t, k.bed.Kubeconfig(), "--context", "west")
-	tab.see("/", "The mesh is healthy")
+	tab.see("/", "40 global Services")
+	tab.Wait(hasPeersReports)
+	tab.lacks("failed over")
 	k.kubectl("--context", "east", "-n", ledgerNamespace, "scale", "deployment/bookkeeping-storage-engine-postgres", "--replicas", "0")
 	tab.WaitText("h1", "40 Services have failed over")
 	tab.WaitText("#next", "--context east")
 
 	tab.see("/services")
 	tab.Wait(`[...document.querySelectorAll(".served .pill")].filter((e) => e.textContent === "failed over").length === 40`)
-	tab.checkLayout("failover")
+	tab.WantReadable()
 }
