@@ -47,7 +47,7 @@ func (s *server) peerReports(r *request) (reports peerReports) {
 	recent := s.histories(r, "", overviewHistory)
 
 	for i, v := range r.mesh.views {
-		if v.status.MoreServices > 0 && isCurrent(recent[i], v.cluster()) {
+		if v.status.MoreServices > 0 && v.isCurrent(recent[i], v.cluster()) {
 			events := slices.Concat(eventsOf(whole[i], v.cluster()), eventsOf(recent[i], v.cluster()))
 			reports.omitted = append(reports.omitted, v.omittedServices(events)...)
 		}
@@ -57,7 +57,7 @@ func (s *server) peerReports(r *request) (reports peerReports) {
 		var events []api.Event
 		answered := false
 		for i, v := range r.mesh.views {
-			if !v.hasPeer(peer) || !isCurrent(recent[i], peer) {
+			if !v.hasPeer(peer) || !v.isCurrent(recent[i], peer) {
 				continue
 			}
 			answered = answered || whole[i].loaded()
@@ -92,8 +92,8 @@ func (v view) hasPeer(cluster string) bool {
 }
 
 // isCurrent reports whether a history has a cluster's latest events.
-func isCurrent(res result[*api.History], cluster string) bool {
-	if res.value == nil || res.err != nil || time.Since(res.at) > fetchTimeout {
+func (v view) isCurrent(res result[*api.History], cluster string) bool {
+	if res.value == nil || res.err != nil || time.Since(res.at) > v.source.limit(historyAge)+fetchTimeout {
 		return false
 	}
 	return !slices.ContainsFunc(res.value.Missing, func(n flow.NodeState) bool { return n.Node == cluster+"/" })
