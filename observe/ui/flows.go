@@ -3,10 +3,10 @@ package ui
 import (
 	"context"
 	"fmt"
+	"net/http"
 	"slices"
 	"time"
 
-	"causeway/lb"
 	"causeway/observe/flow"
 	"causeway/observe/flow/flowjoin"
 )
@@ -36,7 +36,10 @@ type flowsView struct {
 func (s *server) flowsPage(r *request) (*page, error) {
 	sel, err := parseFilters(r.query)
 	if err != nil {
-		return nil, err
+		// The form keeps what was typed, so that it can be corrected.
+		form := formOf(r.query)
+		form.Error = err.Error()
+		return &page{template: "flows", status: http.StatusBadRequest, Title: "Flows", Section: "flows", Data: flowsView{Form: form}}, nil
 	}
 	table, notices := s.flowTable(r, sel, maxRows)
 	return &page{template: "flows", Title: "Flows", Section: "flows", Every: time.Second, Notices: notices, Data: flowsView{formOf(r.query), table}}, nil
@@ -66,22 +69,12 @@ func (s *server) flowTable(r *request, sel selection, rows int) (flowTable, []no
 func fetchFlows(ctx context.Context, m *mesh, sel selection, rows int) (list flowList, err error) {
 	sel.query.Last = uint64(rows)
 	err = flowjoin.Observe(ctx, observers(m.views), sel.query, func(item flowjoin.Item) error {
-		var service *flow.Service
-		switch {
-		case item.Connection != nil:
-			service = item.Connection.Service
-		case item.Record != nil:
-			service = item.Record.Service
-			if name, ok := item.Record.Unresolved(); ok {
-				service = &flow.Service{Name: name}
-			}
-		default:
+		if item.Connection == nil && item.Record == nil {
 			list.add(item.Item)
 			return nil
 		}
-		if len(sel.services) == 0 || (service != nil && slices.ContainsFunc(sel.services, func(name string) bool {
-			return name == service.Name.String() || name+lb.ImportSuffix == service.Name.String()
-		})) {
+		selected := func(s *flow.Service) bool { return sel.includes(s.Name) }
+		if len(sel.services) == 0 || slices.ContainsFunc(item.Services(), selected) {
 			list.items = append(list.items, item)
 		}
 		return nil

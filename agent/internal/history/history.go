@@ -280,5 +280,6 @@ func (r *Recorder) NodeEvents(period time.Duration) NodeEvents {
 	if period > 0 {
 		since = r.cfg.Now().Add(-period)
 	}
-	return NodeEvents{Node: r.cfg.Self.Node, Events: r.journal.since(since), Open: r.open, Complete: r.journal.complete}
+	events := r.tracker.markRemoved(r.journal.since(since))
+	return NodeEvents{Node: r.cfg.Self.Node, Events: events, Open: r.open, Complete: r.journal.complete}
 }

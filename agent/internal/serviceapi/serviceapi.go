@@ -82,6 +82,9 @@ func (s *API) answerSummary(w http.ResponseWriter, r *http.Request, services []a
 	if summary.Detail != nil {
 		s.namePods(summary.Detail)
 	}
+	if r.URL.Query().Get("others") == "true" {
+		summary.Others = overview.NotGlobal(services)
+	}
 	api.Answer(w, summary, err)
 }
 

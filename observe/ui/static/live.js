@@ -1,6 +1,6 @@
 // Requests the current page again at an interval, and patches its live regions.
 
-import { morph } from "./morph.js";
+import { morphKeepingFocus } from "./morph.js";
 
 const timeout = 5000;
 
@@ -8,6 +8,8 @@ let paused = false;
 let pressed = false;
 /** Counts requests, so that a late response cannot replace a newer one. */
 let latest = 0;
+/** Counts the running navigations. A periodic refresh waits, because it would replace them. */
+let navigations = 0;
 
 /**
  * While paused, only the connection's state is updated.
@@ -16,6 +18,7 @@ let latest = 0;
 export function setPaused(value) {
   paused = value;
   document.body.classList.toggle("paused", paused);
+  showPause();
   const button = document.getElementById("pause");
   if (button) {
     button.textContent = paused ? "Resume" : "Pause";
@@ -24,17 +27,37 @@ export function setPaused(value) {
 
 export const isPaused = () => paused;
 
+/** Says what is not being updated. The button or the row may have been scrolled out of view. */
+export function showPause() {
+  const held = document.querySelector("#flow-rows[data-keep]");
+  const text = paused ? "This page is paused." : held ? "The flows are paused while a row is open or focused." : "";
+  const sign = document.getElementById("paused");
+  if (sign && sign.textContent !== text) {
+    sign.textContent = text;
+  }
+}
+
 /** @param {boolean} offline */
 function setOffline(offline) {
   document.body.classList.toggle("offline", offline);
   document.getElementById("offline")?.toggleAttribute("hidden", !offline);
 }
 
+/** Applies the page of a URL that the user has changed, even while paused. */
+export async function navigate() {
+  navigations++;
+  try {
+    await refresh(true);
+  } finally {
+    navigations--;
+  }
+}
+
 /**
- * Fetches and applies the page. A user's navigation applies even while paused.
+ * Fetches and applies the page.
  * @param {boolean} navigated
  */
-export async function refresh(navigated) {
+async function refresh(navigated) {
   const request = ++latest;
   let response;
   let html;
@@ -59,7 +82,7 @@ export async function refresh(navigated) {
   for (const region of document.querySelectorAll("[data-live]")) {
     const update = next.getElementById(region.id);
     if (update && !(hold && region.id === "content")) {
-      morph(region, update);
+      morphKeepingFocus(region, update);
     }
   }
   document.dispatchEvent(new Event("refreshed"));
@@ -82,6 +105,8 @@ export async function keepLive() {
     if (document.hidden) {
       await new Promise((resolve) => document.addEventListener("visibilitychange", resolve, { once: true }));
     }
-    await refresh(false);
+    if (navigations === 0) {
+      await refresh(false);
+    }
   }
 }
