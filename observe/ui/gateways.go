@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"causeway/internal/problem"
 	"causeway/observe/api"
 	"causeway/observe/flow"
 	"causeway/observe/ui/internal/redact"
@@ -368,11 +369,17 @@ func (m *mesh) gatewayProblems(lists []result[api.GatewayList]) (all []*problemC
 			continue
 		}
 		cluster := m.tag(m.views[i].cluster())
+
+		// The status has a card of its own for these, unless the reader may not see it.
+		inStatus := slices.ContainsFunc(m.views[i].status.ProblemDetails, func(p api.Problem) bool {
+			return p.ID == problem.GatewayCertificate
+		})
+
 		seen := map[api.ObjectRef]bool{}
 		for _, g := range res.value.Gateways {
 			for _, l := range g.Listeners {
 				for _, c := range l.Certificates {
-					if row := certificateRowOf(c, time.Now()); row.Tone == bad && !seen[c.ObjectRef] {
+					if row := certificateRowOf(c, time.Now()); row.Tone == bad && !inStatus && !seen[c.ObjectRef] {
 						seen[c.ObjectRef] = true
 						certificates.add(problemMessage{cluster,
 							fmt.Sprintf("Secret %s of %s: %s", row.Secret, objectName(g.ObjectRef), row.State)})
