@@ -16,7 +16,8 @@ import (
 	"causeway/observe/flow"
 )
 
-// A script has the datapath's events for one socket, each as EVENT:BACKEND, and pauses.
+// A script has a client's events, each as EVENT:FLOW, and pauses. The flows 1 and 9 are
+// from its sockets' own ports, and the others from those of moved SYNs.
 func TestMovedConnectionCountsOnce(t *testing.T) {
 	const syn, rst, ack = 0x02, 0x04, 0x10
 	for name, c := range map[string]struct{ script, want string }{
@@ -26,9 +27,11 @@ func TestMovedConnectionCountsOnce(t *testing.T) {
 		"silent, then accepted":   {"open:1 1s move:1 open:2 accept:2 70s close:1", "2:ok"},
 		"the first answers late":  {"open:1 1s move:1 open:2 accept:1 3s overdue:2 70s close:2", "1:ok"},
 		"the last is silent":      {"open:1 1s move:1 open:2 3s overdue:2", "2:unanswered"},
-		"all are silent in turn":  {"open:1 1s move:1 open:2 1s move:2 1s move:1 8s move:2 70s close:1 close:2", "1:unanswered"},
+		"all are silent in turn":  {"open:1 1s move:1 open:2 1s move:2 open:3 3s overdue:3 move:3 open:4 3s overdue:4", "3:unanswered"},
 		"overdue before the move": {"open:1 3s overdue:1 1s move:1 open:2 3s overdue:2", "1:unanswered"},
 		"denied for each backend": {"deny:1 1s deny:2 2s deny:3", "1:denied"},
+		"two are denied":          {"deny:1 deny:9 1s deny:2 deny:3", "1:denied 9:denied"},
+		"another gets in between": {"open:1 1s move:1 open:9 open:2 3s overdue:9 overdue:2", "9:unanswered 2:unanswered"},
 		"each SYN is dropped":     {"open:1 drop:1 1s drop:1 2s drop:1 overdue:1", "1:dropped"},
 		"the port is used again":  {"open:1 refuse:1 move:1 open:2 accept:2 1s open:1 accept:1", "2:ok 1:ok"},
 	} {
@@ -47,6 +50,10 @@ func TestMovedConnectionCountsOnce(t *testing.T) {
 					if event == "open" || flows[backend] == nil {
 						flows[backend] = new(opened())
 						flows[backend].Destination = address("240.2.1.9:" + backend)
+						flows[backend].Source = address("10.1.1.5:200" + backend)
+						if backend == "1" || backend == "9" {
+							flows[backend].Source = address("10.1.1.5:4000" + backend)
+						}
 						flows[backend].Began = time.Now()
 						flows[backend].Flags = syn
 					}
