@@ -279,9 +279,17 @@ func TestGlobalService(t *testing.T) {
 	}
 
 	for _, node := range []string{"east/node1", "west/node2"} {
-		if out := m.command(node, "clustermesh", "troubleshoot", "service/shop"); strings.Count(out, "ok      connection  to ") != 2 || !strings.HasSuffix(out, "default/shop: ok\n") {
-			t.Errorf("troubleshoot says of the service: %s", out)
-		}
+		// No check may ever fail. On a busy machine, a late node can keep the verdict from being "ok".
+		m.eventually("troubleshoot on "+node+" ends with ok", func() string {
+			out := m.command(node, "clustermesh", "troubleshoot", "service/shop")
+			if strings.Count(out, "ok      connection  to ") != 2 {
+				t.Fatalf("troubleshoot says of the service: %s", out)
+			}
+			if !strings.HasSuffix(out, "default/shop: ok\n") {
+				return out
+			}
+			return ""
+		})
 	}
 
 	t.Run("taking backends away and back", func(t *testing.T) {

@@ -207,6 +207,9 @@ func TestKubernetesInstall(t *testing.T) {
 	t.Run("uninstalled, and installed again as the same cluster", func(t *testing.T) {
 		k := &kube{T: t, bed: k.bed}
 		out := k.must("uninstall", "--context", "east", "--yes")
+		if !strings.Contains(out, "peers are still connected: west") {
+			t.Errorf("uninstall does not warn of west:\n%s", out)
+		}
 		for _, kept := range []string{"PersistentVolumeClaim causeway-system/data-causeway-etcd-0", "PersistentVolume causeway-etcd-0", "Secret causeway-system/causeway-authority", "ConfigMap causeway-system/causeway-install", "Namespace causeway-system"} {
 			if !strings.Contains(out, "left        "+kept) {
 				t.Errorf("%s is not said to be left", kept)

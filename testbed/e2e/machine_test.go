@@ -20,6 +20,8 @@ import (
 	"testing"
 	"time"
 
+	"causeway/k8s/etcdkeeper"
+	"causeway/k8s/install"
 	"causeway/testbed"
 	"causeway/testbed/internal/plan"
 )
@@ -232,6 +234,14 @@ func (m *machine) byCLI(node testbed.NodeState, config machineConfig, before []s
 		return k.kubectl("--context", "east", "get", "pods", "-l", "app=shop", "-o", "name")
 	})
 	k.must("disconnect", "west", "--context", "east")
+	m.eventually("the list of peers, which uninstall reads, follows the disconnect", func() string {
+		state := k.kubectl("--context", "east", "-n", install.DefaultNamespace, "get", "configmap", etcdkeeper.StateName,
+			"-o", "jsonpath={.data}")
+		if strings.Contains(state, "west") {
+			return state
+		}
+		return ""
+	})
 	if out := k.must("uninstall", "--context", "east", "--yes", "--purge"); strings.Contains(out, "warning") {
 		t.Error("uninstall warned")
 	}
