@@ -46,7 +46,7 @@ func (m *Mesh) Answer(ctx context.Context, peer string, encoded []byte, send fun
 		return m.respondWithHistory(ctx, peer, req, yield)
 	}
 	if req.Operation == readStatus || req.Operation == readServices {
-		return m.respondToPoll(req, yield)
+		return m.respondToPoll(ctx, req, yield)
 	}
 	if peer == "" {
 		return m.respondLocally(ctx, req, yield)

@@ -93,6 +93,10 @@ type Mesh struct {
 	summaries    shared[summaryKey, *summary]
 	statuses     shared[struct{}, *api.Status]
 	serviceViews shared[struct{}, *overview.ClusterViews]
+
+	// These have this node's parts of the polls. The key of ownStatuses is Config.Status's argument.
+	ownStatuses     shared[bool, *api.Status]
+	ownServiceViews shared[struct{}, digestedViews]
 }
 
 var _ flow.Observer = (*Mesh)(nil)

@@ -110,15 +110,19 @@ func (m *Mesh) readDocument(ctx context.Context, n Node, req request, into any) 
 }
 
 // respondToPoll responds only to this cluster's agents, because no view filters the documents.
-func (m *Mesh) respondToPoll(req request, yield func(message) error) error {
+func (m *Mesh) respondToPoll(ctx context.Context, req request, yield func(message) error) error {
 	if req.For != (reader{}) {
 		return errors.New("a peer cannot read the status or the Services of this cluster's nodes")
 	}
 	if req.Operation == readStatus {
-		return yieldDocument(incident.FindingsOf(m.cfg.Status(req.Refresh)), yield)
+		status, err := m.ownStatus(ctx, req.Refresh)
+		if err != nil {
+			return err
+		}
+		return yieldDocument(incident.FindingsOf(status), yield)
 	}
 
-	d, err := m.differenceFrom(req.Digests)
+	d, err := m.differenceFrom(ctx, req.Digests)
 	if err != nil {
 		return err
 	}

@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"hash/fnv"
+	"time"
 
 	"causeway/observe/api"
 	"causeway/observe/overview"
@@ -32,18 +33,40 @@ func (m *Mesh) ServiceViews(ctx context.Context) (*overview.ClusterViews, error)
 	return m.serviceViews.get(ctx, struct{}{}, m.pollServices)
 }
 
-func (m *Mesh) pollServices(ctx context.Context) (*overview.ClusterViews, int) {
-	own := m.cfg.ServiceViews()
+// digestedViews is a node's views, and the digest of each.
+type digestedViews struct {
+	views   []api.ServiceView
+	digests []uint64
+}
+
+// ownViews returns this node's views, which the caller must not change.
+func (m *Mesh) ownViews(ctx context.Context) (digestedViews, error) {
+	return m.ownServiceViews.get(ctx, struct{}{}, func(context.Context) (digestedViews, time.Duration, error) {
+		began := time.Now()
+		own := digestedViews{views: m.cfg.ServiceViews()}
+		for _, view := range own.views {
+			own.digests = append(own.digests, digestOf(view))
+		}
+		return own, reuseOfWork(time.Since(began)), nil
+	})
+}
+
+func (m *Mesh) pollServices(ctx context.Context) (*overview.ClusterViews, time.Duration, error) {
+	own, err := m.ownViews(ctx)
+	if err != nil {
+		return nil, 0, err
+	}
+
 	all := overview.NewClusterViews()
 	self := api.OneNode(m.cfg.Self.String())
-	for _, view := range own {
+	for _, view := range own.views {
 		all.Add(view, self)
 	}
 
-	sent := own[:min(len(own), maxDigests)]
+	sent := own.views[:min(len(own.views), maxDigests)]
 	req := request{Operation: readServices}
-	for _, view := range sent {
-		req.Digests = binary.BigEndian.AppendUint64(req.Digests, digestOf(view))
+	for _, digest := range own.digests[:len(sent)] {
+		req.Digests = binary.BigEndian.AppendUint64(req.Digests, digest)
 	}
 
 	// Those that agree altogether are added at once, so that the work is not nodes times views.
@@ -79,7 +102,7 @@ func (m *Mesh) pollServices(ctx context.Context) (*overview.ClusterViews, int) {
 		missing = append(missing, n.Node)
 	}
 	all.Finish(len(nodes.asked)+len(nodes.older), missing)
-	return all, len(nodes.asked)
+	return all, reuseOfQuery(len(nodes.asked)), nil
 }
 
 func digestOf(view api.ServiceView) uint64 {
@@ -89,17 +112,19 @@ func digestOf(view api.ServiceView) uint64 {
 }
 
 // differenceFrom compares this node's views with another's digests.
-func (m *Mesh) differenceFrom(digests []byte) (d difference, err error) {
+func (m *Mesh) differenceFrom(ctx context.Context, digests []byte) (d difference, err error) {
 	if len(digests)%digestSize != 0 {
 		return d, errors.New("rejected the request: its digests are malformed")
 	}
 
-	views := m.cfg.ServiceViews()
-	own := make([]uint64, len(views))
-	alike := make(map[uint64]bool, len(views))
-	for i, view := range views {
-		own[i] = digestOf(view)
-		alike[own[i]] = false
+	own, err := m.ownViews(ctx)
+	if err != nil {
+		return d, err
+	}
+
+	alike := make(map[uint64]bool, len(own.digests))
+	for _, digest := range own.digests {
+		alike[digest] = false
 	}
 
 	for i := range len(digests) / digestSize {
@@ -111,8 +136,8 @@ func (m *Mesh) differenceFrom(digests []byte) (d difference, err error) {
 		}
 	}
 
-	for i, view := range views {
-		if !alike[own[i]] {
+	for i, view := range own.views {
+		if !alike[own.digests[i]] {
 			d.Has = append(d.Has, view)
 		}
 	}

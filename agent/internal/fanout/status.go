@@ -3,6 +3,8 @@ package fanout
 import (
 	"context"
 	"slices"
+	"sync"
+	"time"
 
 	"causeway/observe/api"
 	"causeway/observe/overview/incident"
@@ -17,9 +19,25 @@ func (m *Mesh) Status(ctx context.Context) (*api.Status, error) {
 	return m.statuses.get(ctx, struct{}{}, m.pollStatus)
 }
 
-func (m *Mesh) pollStatus(ctx context.Context) (*api.Status, int) {
-	own := make(chan *api.Status, 1)
-	go func() { own <- m.cfg.Status(true) }()
+// ownStatus returns this node's status, which the caller must not change.
+func (m *Mesh) ownStatus(ctx context.Context, refresh bool) (*api.Status, error) {
+	return m.ownStatuses.get(ctx, refresh, func(context.Context) (*api.Status, time.Duration, error) {
+		began := time.Now()
+		status := m.cfg.Status(refresh)
+		if refresh {
+			return status, 0, nil // Few nodes do this, and most of the time is a wait for the peers.
+		}
+		return status, reuseOfWork(time.Since(began)), nil
+	})
+}
+
+func (m *Mesh) pollStatus(ctx context.Context) (*api.Status, time.Duration, error) {
+	var (
+		own    sync.WaitGroup
+		status *api.Status
+		err    error
+	)
+	own.Go(func() { status, err = m.ownStatus(ctx, true) })
 
 	// The first by name are the same whichever node is asked.
 	nodes := m.coverage()
@@ -31,9 +49,13 @@ func (m *Mesh) pollStatus(ctx context.Context) (*api.Status, int) {
 		func(n Node) request { return request{Operation: readStatus, Refresh: n.Name <= last} },
 		func(n Node, f api.Findings) { parts = append(parts, attributed(f, m.fullName(n))) })
 
-	status := <-own
+	own.Wait()
+	if err != nil {
+		return nil, 0, err
+	}
+
 	parts = append(parts, incident.FindingsOf(status), api.Findings{Silent: silent, Older: nodes.older})
-	return incident.ForCluster(status, incident.Merge(parts...)), len(nodes.asked)
+	return incident.ForCluster(status, incident.Merge(parts...)), reuseOfQuery(len(nodes.asked)), nil
 }
 
 // attributed returns findings in which a node speaks only for itself.

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"causeway/clustermesh/peering"
+	"causeway/internal/dev/testenv/bubble"
 	"causeway/internal/problem"
 	"causeway/internal/version"
 	"causeway/lb"
@@ -114,6 +115,43 @@ func TestNodesThatDoNotAnswerAreUnknown(t *testing.T) {
 	if len(s.Degraded) != 1 || !strings.HasSuffix(s.Degraded[0], "east/old") {
 		t.Errorf("the node of the previous release is not named: %q", s.Degraded)
 	}
+}
+
+func TestPanicInACheckOnlyFailsThatNodesAnswer(t *testing.T) {
+	east := newCluster(t, "east", 1, "10.1.0.0/16")
+	asked := east.addNode("node1", reporting())
+	broken := east.addNode("node2", func(cfg *Config, _ *peering.Config) {
+		cfg.Status = func(bool) *api.Status { panic("a bug") }
+	})
+
+	if s := asked.statusWithout(1); s.OK || s.Findings.Silent[0].Node != "east/node2" {
+		t.Errorf("ok is %t, with %q", s.OK, s.Problems)
+	}
+	if _, err := broken.Status(t.Context()); err == nil || !strings.Contains(err.Error(), "a bug") {
+		t.Errorf("the node itself returns %v", err)
+	}
+}
+
+func TestCostlyViewsAreNotMadeForEachPoll(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		const cost = 200 * time.Millisecond
+		var spent time.Duration
+		m := New(Config{ServiceViews: func() []api.ServiceView {
+			time.Sleep(cost)
+			spent += cost
+			return nil
+		}})
+
+		began := time.Now()
+		for range 60 {
+			_, err := m.differenceFrom(t.Context(), nil)
+			must(t, err)
+			time.Sleep(time.Second / 2)
+		}
+		if total := time.Since(began); spent > total/8 || spent < total/20 {
+			t.Errorf("the views took %s of %s", spent, total)
+		}
+	})
 }
 
 func TestFewNodesAskThePeers(t *testing.T) {
@@ -235,7 +273,8 @@ func BenchmarkStatusOf1000Nodes(b *testing.B) {
 	}
 
 	ask := func() (missed int) {
-		s, _ := east.nodes[0].pollStatus(b.Context())
+		s, _, err := east.nodes[0].pollStatus(b.Context())
+		must(b, err)
 		missed = len(s.Findings.Silent) - silent
 		if missed == 0 && (len(s.Problems) != 2 || !strings.Contains(s.Problems[0], "east/node0502") || len(s.Degraded) != 1) {
 			b.Fatalf("got %q and %q", s.Problems, s.Degraded)

@@ -58,11 +58,11 @@ func (m *Mesh) summarize(ctx context.Context, scope flow.Scope, req request) (*s
 	key := summaryKey{req.Operation, cmp.Or(scope, flow.Mesh), req.Window, req.Service, req.For}
 
 	// The limits of exchange bound the query.
-	return m.summaries.get(ctx, key, func(ctx context.Context) (*summary, int) {
+	return m.summaries.get(ctx, key, func(ctx context.Context) (*summary, time.Duration, error) {
 		sources := m.sources(key.scope)
 		s := new(summary)
 		s.graph, s.nodes = gather(ctx, sources, req)
-		return s, len(sources)
+		return s, reuseOfQuery(len(sources)), nil
 	})
 }
 
