@@ -64,6 +64,13 @@ func newCluster(t testing.TB, name string, id identity.ClusterID, pods string) *
 
 // addNode starts an agent. change may replace how it responds.
 func (c *cluster) addNode(name string, change ...func(*Config, *peering.Config)) *node {
+	n := c.launchNode(name, change...)
+	n.awaitCertificate()
+	return n
+}
+
+// launchNode is addNode without the wait, so that many agents can start at once.
+func (c *cluster) launchNode(name string, change ...func(*Config, *peering.Config)) *node {
 	self := identity.NodeName{Cluster: c.info.Name, Node: name}
 	n := &node{cluster: c, name: name, store: flow.NewStore(flow.StoreConfig{Node: self.String(), Capacity: 4096})}
 	cfg := Config{
@@ -92,7 +99,7 @@ func (c *cluster) addNode(name string, change ...func(*Config, *peering.Config))
 	return n
 }
 
-// start serves on a new port, and returns when the agent has its certificate.
+// start serves on a new port.
 func (n *node) start() {
 	t := n.cluster.t
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
@@ -102,13 +109,31 @@ func (n *node) start() {
 	go func() { ended <- n.service.Run(ctx, listener) }()
 	n.stop = sync.OnceFunc(func() { cancel(); must(t, <-ended) })
 	t.Cleanup(n.stop)
-	for deadline := time.Now().Add(waitTimeout); n.service.ServingCert() == nil; {
-		_ = n.service.AskNodeFlows(ctx, listener.Addr().String(), nil, func([]byte) error { return nil })
+	n.setEndpoint(listener.Addr())
+}
+
+// awaitCertificate waits until the agent has read its CA. It issues its certificate for its first
+// request, which needs no connection for that.
+func (n *node) awaitCertificate() {
+	t := n.cluster.t
+	for deadline := time.Now().Add(waitTimeout); ; time.Sleep(time.Millisecond) {
+		_ = n.service.AskNodeFlows(t.Context(), "no address", nil, func([]byte) error { return nil })
+		if n.service.ServingCert() != nil {
+			return
+		}
 		if time.Now().After(deadline) {
 			t.Fatal("the agent has not loaded its CA")
 		}
 	}
-	n.setEndpoint(listener.Addr())
+}
+
+// stopAll stops the agents at once. Otherwise the test's end stops them one by one.
+func (c *cluster) stopAll() {
+	var stopping sync.WaitGroup
+	for _, n := range c.nodes {
+		stopping.Go(n.stop)
+	}
+	stopping.Wait()
 }
 
 func (n *node) setEndpoint(a net.Addr) {

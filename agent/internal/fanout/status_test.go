@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net"
+	"os"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -99,10 +100,8 @@ func TestNodesThatDoNotAnswerAreUnknown(t *testing.T) {
 	east.addNode("stopped", reporting()).stop()
 	east.addNode("frozen", reporting()).silence()
 	east.addNode("stuck", func(_ *Config, served *peering.Config) {
-		served.AnswerFlows = func(ctx context.Context, _ string, request []byte, _ func([]byte) error) error {
-			if len(request) > 0 {
-				<-ctx.Done()
-			}
+		served.AnswerFlows = func(ctx context.Context, _ string, _ []byte, _ func([]byte) error) error {
+			<-ctx.Done()
 			return ctx.Err()
 		}
 	})
@@ -257,20 +256,29 @@ func TestEveryNodeGivesTheClustersShares(t *testing.T) {
 // the work of both sides.
 func BenchmarkStatusOf1000Nodes(b *testing.B) {
 	const size, silent = 1000, 20
+	setUp := time.Now()
 	east := newCluster(b, "east", 1, "10.1.0.0/16")
 	for i := range size {
 		problems := []api.Problem{lossy}
 		if i == size/2+2 {
 			problems = append(problems, diskFull)
 		}
+		east.launchNode(fmt.Sprintf("node%04d", i), reporting(problems...))
+	}
 
-		switch n := east.addNode(fmt.Sprintf("node%04d", i), reporting(problems...)); i % (2 * size / silent) {
+	for i, n := range east.nodes {
+		n.awaitCertificate()
+		switch i % (2 * size / silent) {
 		case 1:
 			n.silence()
 		case 3:
 			n.stop()
 		}
 	}
+
+	// Go prints nothing of a benchmark until it has ended.
+	fmt.Fprintf(os.Stderr, "started %d nodes in %s\n", size, time.Since(setUp).Round(time.Millisecond))
+	b.Cleanup(east.stopAll)
 
 	ask := func() (missed int) {
 		s, _, err := east.nodes[0].pollStatus(b.Context())

@@ -22,10 +22,7 @@ func scripted(t *testing.T, script func(east, west *cluster) []any) *node {
 	e1 := east.addNode("e1")
 	items := script(east, west)
 	west.addNode("w1", func(_ *Config, p *peering.Config) {
-		p.AnswerFlows = func(ctx context.Context, peer string, _ []byte, send func([]byte) error) error {
-			if peer == "" {
-				return nil // The node queries itself when it starts.
-			}
+		p.AnswerFlows = func(ctx context.Context, _ string, _ []byte, send func([]byte) error) error {
 			for _, item := range items {
 				switch item := item.(type) {
 				case nil:
