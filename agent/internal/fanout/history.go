@@ -70,9 +70,9 @@ func (m *Mesh) ownEvents(period time.Duration) history.NodeEvents {
 func (m *Mesh) clusterHistory(ctx context.Context, scope flow.Scope, period time.Duration) (h api.History) {
 	var nodes []Node
 	if scope != flow.Node {
-		// A node that is known to be down is not missed: the others have its story.
+		// A node that is known to be down, or has left, is not missed: the others have its story.
 		nodes = slices.DeleteFunc(m.cfg.Nodes(m.cfg.Self.Cluster), func(n Node) bool {
-			return n.Name == m.cfg.Self.Node || n.Down != ""
+			return n.Name == m.cfg.Self.Node || n.Down != "" || n.Left
 		})
 	}
 

@@ -3,6 +3,7 @@ package fanout
 import (
 	"slices"
 	"strings"
+	"time"
 
 	"causeway/clustermesh/peering/records"
 	"causeway/lb"
@@ -95,6 +96,7 @@ func acceptFromPeer(h *api.History, peer string, msg message) {
 		e.Lasted = min(max(e.Lasted, 0), maxLasted)
 		e.Message = ""
 		e.Certificate = ""
+		e.Expires = time.Time{} // An offset such as +24:00 can be decoded, but not encoded.
 		h.Events = append(h.Events, *e)
 	}
 }

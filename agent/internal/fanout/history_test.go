@@ -1,6 +1,8 @@
 package fanout
 
 import (
+	"encoding/json"
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -123,4 +125,17 @@ func TestPeerSpeaksOnlyForItself(t *testing.T) {
 	if got, want := e1.story(api.HistoryQuery{}), "west: west/node1 is down"; got != want {
 		t.Errorf("the history is %q, want %q", got, want)
 	}
+}
+
+func TestPeerCannotMakeTheHistoryUnencodable(t *testing.T) {
+	t.Parallel()
+	e1 := scripted(t, func(_, _ *cluster) []any {
+		return []any{fmt.Sprintf(`{"change":{"at":%q,"kind":"node-lost","node":"node1","expires":"2027-01-01T00:00:00+24:00"}}`,
+			time.Now().Format(time.RFC3339))}
+	})
+
+	h, err := e1.History(t.Context(), api.HistoryQuery{})
+	must(t, err)
+	_, err = json.Marshal(h)
+	must(t, err)
 }
