@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"causeway/lb/l7/exchange"
 	"causeway/lb/l7/state"
 	"causeway/policy"
 	"causeway/policy/inspection"
@@ -239,6 +240,27 @@ func TestIngressTermination(t *testing.T) {
 		cfg := trusting(pair)
 		cfg.Certificates = []tls.Certificate{client.tls}
 		want(t, "with a certificate", send(t, in.connect(http2, cfg), getAPI).StatusCode, 200)
+	})
+}
+
+func TestOnlyThePolicysProxyMarksADenial(t *testing.T) {
+	bothVersions(t, func(t *testing.T, http2 bool) {
+		in := newInspector(t)
+		in.direction = policy.Ingress
+		in.serve(func(w http.ResponseWriter, _ *http.Request) {
+			w.Header().Set(exchange.DenialHeader, exchange.DenialValue)
+			w.WriteHeader(http.StatusForbidden)
+		}, nil)
+		pair := in.pair("pair", "api.example")
+		in.enforce(withPair + onlyGET)
+
+		mark := func(request string) string {
+			response := send(t, in.connect(http2, trusting(pair)), request)
+			want(t, request, response.StatusCode, 403)
+			return response.Header.Get(exchange.DenialHeader)
+		}
+		want(t, "the application's mark", mark(getAPI), "")
+		want(t, "the policy's mark", mark("POST https://api.example/"), exchange.DenialValue)
 	})
 }
 

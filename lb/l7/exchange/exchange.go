@@ -232,9 +232,9 @@ type Record struct {
 }
 
 // Cause returns the reason by which the request is judged: Local, or else a denial
-// at the backend.
+// at the backend. A backend cannot pass off its own error as one.
 func (r *Record) Cause() string {
-	if r.DeniedAtBackend && r.Local == "" {
+	if r.DeniedAtBackend && r.Local == "" && outcome.RequestFailure(r.Status, r.GRPC, "") == "" {
 		return outcome.DeniedAtBackend
 	}
 	return r.Local

@@ -10,6 +10,7 @@ import (
 	"causeway/identity"
 	"causeway/internal/l4"
 	"causeway/lb"
+	"causeway/lb/outcome"
 	"causeway/observe/api"
 	"causeway/observe/flow"
 	"causeway/observe/flow/flowjoin"
@@ -316,6 +317,9 @@ func TestFind(t *testing.T) {
 		}},
 		{"a denied request", "failing egress-denied", "--request 'GET /a%27; rm'", func(s *scene) {
 			s.ongoing(ok, request(web, "/a'; rm", 403, "denied by policy"))
+		}},
+		{"a denial that only a header claims", "failing ingress-denied", "confirms it", func(s *scene) {
+			s.ongoing(ok, request(web, "/a", 403, outcome.DeniedAtBackend))
 		}},
 		{"one outage after another", "failing backend-error, over ingress-denied", "", func(s *scene) {
 			s.every(30, 11, connection(web, cart0, denied(flow.Ingress)))

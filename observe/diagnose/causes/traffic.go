@@ -150,11 +150,14 @@ func denial(a *attempt) finding {
 		case id == DNSDenied:
 			what = "DNS traffic to " + workloadName(last.to)
 		}
-		where := fmt.Sprintf("%s on %s", direction, last.record.Node)
+
+		// Only a header says so, which an application may have passed on from its own backend.
 		if last.reason() == outcome.DeniedAtBackend {
-			where = "ingress on " + path.Join(last.to.Cluster, last.to.Node)
+			return fmt.Sprintf("the responses to %s from %s say that a network policy denies them, but no record of %s confirms it",
+					what, f.clients(), path.Join(last.to.Cluster, last.to.Node)),
+				"see the rules with " + fix + "; if they allow it, the backend passes on the denial of a request of its own"
 		}
-		return fmt.Sprintf("%s denies %s from %s, at %s", policies, what, f.clients(), where),
+		return fmt.Sprintf("%s denies %s from %s, at %s on %s", policies, what, f.clients(), direction, last.record.Node),
 			"if that is not intended, see the rules with " + fix
 	})
 	f.configured = true

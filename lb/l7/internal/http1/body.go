@@ -105,9 +105,7 @@ func (x *transfer) sendResponse(e *balance.Endpoint, u *upstream) balance.Outcom
 	}
 
 	x.record.Status = x.resp.status
-	if x.resp.status == http.StatusForbidden {
-		x.record.DeniedAtBackend = string(x.resp.find(exchange.DenialHeader)) == exchange.DenialValue
-	}
+	x.checkDenialMark()
 	x.markResponding()
 	x.armBody(scopeBoth)
 	if err := x.deliverHead(part); err != nil {
@@ -159,6 +157,23 @@ func (x *transfer) outcomeOf(ending exchange.Ending) balance.Outcome {
 	progress.Committed = true
 	progress.Owed = x.resp.remaining > 0 && ending == exchange.RequestTimedOut
 	return exchange.Judge(ending, &progress).Outcome
+}
+
+// checkDenialMark notes the mark of a policy's denial, or removes it if it is the application's.
+func (x *transfer) checkDenialMark() {
+	h := &x.resp
+	atBackend := x.c.client.AtBackend()
+	if !atBackend && h.status != http.StatusForbidden {
+		return
+	}
+
+	for i := range h.fields {
+		f := &h.fields[i]
+		if equalFold(h.raw[f.start:f.nameEnd], exchange.DenialHeader) && string(h.raw[f.value:f.valueEnd]) == exchange.DenialValue {
+			f.drop = f.drop || atBackend
+			x.record.DeniedAtBackend = !atBackend
+		}
+	}
 }
 
 // withHead returns the head for the client, followed by part, which is where

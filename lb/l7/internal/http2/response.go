@@ -1,7 +1,6 @@
 package http2
 
 import (
-	"net/http"
 	"slices"
 	"time"
 
@@ -80,10 +79,12 @@ func (s *stream) handleResponseHeaders(b *batch, fields []hpack.HeaderField, siz
 	if !last {
 		s.record.GRPC = -1
 	}
-	if status == http.StatusForbidden || grpc > 0 {
-		s.record.DeniedAtBackend = slices.ContainsFunc(fields, func(f hpack.HeaderField) bool {
-			return f.Name == exchange.DenialHeader && f.Value == exchange.DenialValue
-		})
+
+	switch {
+	case s.c.x.AtBackend():
+		fields = slices.DeleteFunc(fields, isDenialMark) // It is the application's.
+	case status == forbidden.status, grpc == forbidden.grpc:
+		s.record.DeniedAtBackend = slices.ContainsFunc(fields, isDenialMark)
 	}
 
 	// The client gets this response, so no retry needs the request body.
@@ -118,6 +119,10 @@ func (s *stream) handleResponseHeaders(b *batch, fields []hpack.HeaderField, siz
 		s.releaseIfRequestSent(b)
 		s.completeResponse(b)
 	}
+}
+
+func isDenialMark(f hpack.HeaderField) bool {
+	return f.Name == exchange.DenialHeader && f.Value == exchange.DenialValue
 }
 
 // releaseIfRequestSent frees the backend's stream slot once both directions

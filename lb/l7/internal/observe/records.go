@@ -22,8 +22,7 @@ type outcomes interface {
 // requests, which do not count as a client's connections.
 func (o *Observer) Forwarding(r *exchange.Record) {
 	c := r.Client
-	atBackend := c.Original != nil && c.Original.Direction == policy.Ingress
-	if atBackend || !o.cfg.Records.Enabled() || !o.cfg.Records.Admit() {
+	if c.AtBackend() || !o.cfg.Records.Enabled() || !o.cfg.Records.Admit() {
 		return
 	}
 
