@@ -123,9 +123,17 @@ type report struct {
 // Lead keeps the records until ctx is done. It watches them too, and so repairs them after a
 // loss of etcd's data, or a late write of its predecessor.
 func (p *Publisher) Lead(ctx context.Context) {
-	if !p.awaitSource(ctx) || !p.awaitAccess(ctx) {
-		return
+	for p.awaitSource(ctx) && p.awaitAccess(ctx) {
+		if denied := p.runTerm(ctx); !denied {
+			return
+		}
 	}
+}
+
+// runTerm keeps the records until ctx is done, or etcd withdraws the access to them.
+func (p *Publisher) runTerm(ctx context.Context) (denied bool) {
+	ctx, endWatch := context.WithCancel(ctx)
+	defer endWatch()
 
 	t := &term{Publisher: p, stored: map[lb.Name]string{}, reports: map[string]report{}}
 	defer t.release(ctx)
@@ -146,12 +154,15 @@ func (p *Publisher) Lead(ctx context.Context) {
 		select {
 		case batch, open := <-batches:
 			if !open {
-				return
+				return false
 			}
 			t.apply(ctx, batch)
 			listed = listed || batch.Listed
 		case <-p.touched:
 		case <-retry.C:
+			if p.lostAccess(ctx) {
+				return true
+			}
 			t.checkReporters()
 			failing = false
 		}
@@ -177,6 +188,15 @@ func (p *Publisher) awaitAccess(ctx context.Context) bool {
 			return false
 		}
 	}
+}
+
+// lostAccess reports whether etcd denies these keys, as it does once a rollback has replaced a member.
+func (p *Publisher) lostAccess(ctx context.Context) bool {
+	if !p.cfg.Store.Status().Denied {
+		return false
+	}
+	_, err := p.cfg.Store.Get(ctx, PublisherKey)
+	return errors.Is(err, kvstore.ErrDenied)
 }
 
 func (t *term) apply(ctx context.Context, batch kvstore.Batch) {

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -213,4 +214,42 @@ func TestInvalidRecordIsUnknown(t *testing.T) {
 			t.Errorf("%.60s is %+v", record, got)
 		}
 	}
+}
+
+// watchCounter counts a store's open watches.
+type watchCounter struct {
+	kvstore.Store
+	open atomic.Int32
+}
+
+func (w *watchCounter) Watch(ctx context.Context, prefix string) <-chan kvstore.Batch {
+	w.open.Add(1)
+	context.AfterFunc(ctx, func() { w.open.Add(-1) })
+	return w.Store.Watch(ctx, prefix)
+}
+
+// A denied watch makes the node report its etcd as unusable.
+func TestLeaderKeepsNoWatchThatEtcdDenies(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		b := newBed(t)
+		client := b.etcd.Client()
+		store := &watchCounter{Store: client}
+		leader := b.start("node1")
+		cfg := leader.cfg
+		cfg.Store = store
+		leader.run(NewPublisher(cfg).Lead)
+		b.want("at first", Served, "west")
+
+		client.Fail(kvstore.ErrDenied)
+		time.Sleep(3 * retryInterval)
+		if open := store.open.Load(); open != 0 {
+			t.Errorf("%d watches are open without access", open)
+		}
+
+		client.Fail(nil)
+		time.Sleep(3 * retryInterval)
+		if open := store.open.Load(); open != 1 {
+			t.Errorf("%d watches are open after the access has returned", open)
+		}
+	})
 }

@@ -80,6 +80,11 @@ func stateOf(e api.Event) State {
 // worse returns the worse of two states. The result does not depend on their order, so that
 // nodes that disagree do not make a record change.
 func worse(a, b State) State {
+	// Most nodes agree, and encoding their states for each Service would be most of the work.
+	if a.Kind == b.Kind && slices.Equal(a.To, b.To) && slices.Equal(a.Lost, b.Lost) {
+		return a
+	}
+
 	order := cmp.Or(
 		cmp.Compare(slices.Index(bySeverity, a.Kind), slices.Index(bySeverity, b.Kind)),
 		cmp.Compare(len(a.Lost), len(b.Lost)))
