@@ -112,6 +112,19 @@ func TestAContextGivesTheClustersStatus(t *testing.T) {
 	}
 }
 
+func TestTheNextCommandGoesToANodeThatSeesTheFault(t *testing.T) {
+	now := version.Current()
+	pod := api.Problem{ID: problem.PodNetwork, Message: "a pod is not in the mesh"}
+	for want, c := range map[string]fakeCluster{
+		"Next: clustermesh endpoint list --context east --node node2\n": {"node1": eastNode("node1", now), "node2": eastNode("node2", now, pod)},
+		"Next: clustermesh endpoint list --context east\n":              {"node1": eastNode("node1", now, pod), "node2": eastNode("node2", now, pod)},
+	} {
+		if got := c.run(t, "status --context east"); !strings.Contains(got.out, want) {
+			t.Errorf("want %q, got %+v", want, got)
+		}
+	}
+}
+
 func TestASilentNodeMakesTheStatusUnknown(t *testing.T) {
 	const want = "east: unknown\n  - the state of east/node3 is unknown: not responding [state-unknown]\n"
 	for _, v := range []string{version.Current(), version.Previous} {

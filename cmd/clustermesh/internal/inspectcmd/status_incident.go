@@ -48,9 +48,23 @@ func (v verdictView) print(s *api.Status) {
 	v.printServices(found)
 
 	if next := found.Next(); len(next) > 0 {
-		command := strings.Join(slices.Concat([]string{"clustermesh"}, next, v.flags), " ")
+		command := strings.Join(slices.Concat([]string{"clustermesh"}, next, v.flags, reporterFlags(s, found)), " ")
 		v.Printf("\nNext: %s\n", v.Paint(render.Bold, render.Printable(command)))
 	}
+}
+
+// reporterFlags sends the next command to a node that sees the first cause, if some do not.
+func reporterFlags(s *api.Status, found incident.Incident) []string {
+	if s.Findings == nil || len(found.Causes) == 0 || !slices.Equal(found.Next(), found.Causes[0].Next) {
+		return nil
+	}
+	by := found.Causes[0].ReportedBy
+	if len(by.Names) == 0 || by.Count == s.Findings.Answered.Count {
+		return nil
+	}
+
+	_, node, _ := strings.Cut(by.Names[0], "/")
+	return []string{"--node", shell.Quote(node)}
 }
 
 // verdict keeps "ok" for a mesh whose Services are in trouble, because the exit code is the
