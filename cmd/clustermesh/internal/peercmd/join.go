@@ -95,7 +95,7 @@ Exit codes:
 	flags.StringVar(&f.request.Path, "path", "", "force a `PATH`: direct, public, transit, transit-udp or transit-tcp")
 	introduceFlag(cmd, &f.request.Introduce, "connect to the cluster's peers too, if the token agrees")
 	scopeFlags(cmd, &f.request.Scope)
-	e.VerboseFlag(cmd, "show every check")
+	e.DetailsFlag(cmd, "show every check")
 	_ = cmd.RegisterFlagCompletionFunc("path", cobra.FixedCompletions(pathChoices(), cobra.ShellCompDirectiveNoFileComp))
 	for _, name := range append([]string{"group", "name", "address", "config"}, connectionFlags...) {
 		cmd.MarkFlagsMutuallyExclusive("resume", name)
