@@ -97,8 +97,10 @@ func testPluginPolicies(t *testing.T, cp *controlPlane, c *testClient, o options
 			namespace = "default"
 			path = "default/closed"
 		}
+		// The API server requires the annotation for the groups under k8s.io.
 		create("apiextensions.k8s.io", "v1", "customresourcedefinitions", fmt.Sprintf(
-			`{apiVersion: apiextensions.k8s.io/v1, kind: CustomResourceDefinition, metadata: {name: %s},
+			`{apiVersion: apiextensions.k8s.io/v1, kind: CustomResourceDefinition,
+  metadata: {name: %s, annotations: {api-approved.kubernetes.io: unapproved}},
   spec: {group: %s, scope: %s, names: {kind: %s, plural: %s}, versions: [{name: %s, served: true, storage: true,
   schema: {openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}}}]}}`,
 			kind.CRDName(), kind.Group, scope, name, kind.Resource, kind.Versions[0]))
