@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"sync"
 	"time"
 
 	"causeway/testbed/internal/connload"
@@ -20,12 +21,14 @@ type outage struct {
 	name    string
 	serving []string // the nodes whose backends must be in use beforehand
 	cause   func(context.Context, *bed) error
+	// busy is set if the cause keeps the CPUs busy, so that the sides must take turns.
+	busy bool
 }
 
 // measureRollout replaces web's pods in both clusters. They have no preStop hook, and
 // stop listening on SIGTERM.
 func measureRollout(ctx context.Context, o options, beds [sides]*bed) ([]figure, error) {
-	return outage{"rolling update", meshNodes, rollOut}.measure(ctx, o, beds)
+	return outage{name: "rolling update", serving: meshNodes, cause: rollOut, busy: true}.measure(ctx, o, beds)
 }
 
 func rollOut(ctx context.Context, b *bed) error {
@@ -60,14 +63,19 @@ func measureDeaths(ctx context.Context, o options, beds [sides]*bed) ([]figure, 
 
 func death(kind, victim string, serving []string) outage {
 	kill := func(ctx context.Context, b *bed) error { return sequence(b.testbed(ctx, "kill", kind, victim)) }
-	return outage{kind + " death", serving, kill}
+	return outage{name: kind + " death", serving: serving, cause: kill}
 }
 
 // measure returns the figures together with an error if a connect() failed with Causeway.
 func (e outage) measure(ctx context.Context, o options, beds [sides]*bed) ([]figure, error) {
-	// Timers decide the result and the load is light, so the sides can overlap.
+	// After a death, timers decide the result and the load is light, so the sides can overlap.
+	var turn sync.Mutex
 	var results [sides]loadResult
 	err := concurrently(beds, func(b *bed) (err error) {
+		if e.busy {
+			turn.Lock()
+			defer turn.Unlock()
+		}
 		results[b.side], err = e.observe(ctx, b, o.window)
 		return err
 	})

@@ -38,8 +38,7 @@ type Attempt struct {
 // Try makes one attempt.
 func Try(address netip.AddrPort) Attempt {
 	a := Attempt{Began: time.Now()}
-	dialer := net.Dialer{Timeout: Timeout, KeepAlive: -1}
-	conn, err := dialer.Dial("tcp", address.String())
+	conn, err := dial(address)
 	a.Connect = time.Since(a.Began)
 	if err != nil {
 		a.Error = reason(err)
