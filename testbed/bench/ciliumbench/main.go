@@ -52,7 +52,7 @@ func main() {
 	flag.BoolVar(&o.native, "native", false, "use native routing instead of VXLAN in both CNIs")
 	flag.BoolVar(&o.mesh, "mesh", false, "compare with ClusterMesh, across two clusters")
 	flag.IntVar(&o.changes, "changes", 300, "with -mesh, the number of endpoint changes")
-	flag.DurationVar(&o.window, "window", 70*time.Second, "with -mesh, how long to observe the idle meshes, the rolling update and each death")
+	flag.DurationVar(&o.window, "window", 70*time.Second, "with -mesh, how long to observe the idle meshes and each death")
 	flag.BoolVar(&o.splitStream, "split-stream", false, "run a stream's sender and receiver on different CPUs")
 	flag.BoolVar(&o.keep, "keep", false, "leave the test-beds up; the next run restarts only those whose binary or settings changed")
 	flag.BoolVar(&o.down, "down", false, "only remove the test-beds that -keep left")

@@ -13,15 +13,21 @@ import (
 	"causeway/testbed/internal/connload"
 )
 
-// rollouts is how often a rolling update replaces each pod.
-const rollouts = 3
+const (
+	// rollouts is how often a rolling update replaces each pod.
+	rollouts = 3
+	// busyLimit bounds the load under a busy cause, and busyTail is how long the load outlasts it.
+	busyLimit = 15 * time.Minute
+	busyTail  = 5 * time.Second
+)
 
 // An outage is an event under a load from east to the Service web.
 type outage struct {
 	name    string
 	serving []string // the nodes whose backends must be in use beforehand
 	cause   func(context.Context, *bed) error
-	// busy is set if the cause keeps the CPUs busy, so that the sides must take turns.
+	// busy is set if the cause keeps the CPUs busy. The sides then take turns, and each load
+	// lasts as long as its cause.
 	busy bool
 }
 
@@ -82,7 +88,7 @@ func (e outage) measure(ctx context.Context, o options, beds [sides]*bed) ([]fig
 	if err != nil {
 		return nil, err
 	}
-	return e.figures(results, o.window), e.regression(results)
+	return e.figures(results), e.regression(results)
 }
 
 func (e outage) observe(ctx context.Context, b *bed, window time.Duration) (loadResult, error) {
@@ -107,22 +113,27 @@ func (e outage) observe(ctx context.Context, b *bed, window time.Duration) (load
 	}
 
 	load.Length = window
-	began := time.Now()
+	if e.busy {
+		load.Length = busyLimit
+	}
 	if err := web.send(load); err != nil {
 		return loadResult{}, err
 	}
 	if err := e.cause(ctx, b); err != nil {
 		return loadResult{}, err
 	}
-	if took := time.Since(began); took > window {
-		return loadResult{}, fmt.Errorf("the %s took %v, and outlasted the load: raise -window", e.name, took.Round(time.Second))
+	if e.busy {
+		time.Sleep(busyTail)
+		if err := web.cmd.Process.Signal(endLoad); err != nil {
+			return loadResult{}, err
+		}
 	}
 
 	resp, err := web.receive(load)
 	return resp.Load, err
 }
 
-func (e outage) figures(results [sides]loadResult, window time.Duration) []figure {
+func (e outage) figures(results [sides]loadResult) []figure {
 	row := func(name string, of func(connload.Summary) float64) figure {
 		return newFigure(e.name+", "+name, func(s side) float64 { return of(results[s].Summary) })
 	}
@@ -133,10 +144,11 @@ func (e outage) figures(results [sides]loadResult, window time.Duration) []figur
 
 	for s, result := range results {
 		if result.StillFailing {
-			length.note += fmt.Sprintf("; %s still failed after %v", meshSides[s], window)
+			length.note += fmt.Sprintf("; %s still failed at the end", meshSides[s])
 		}
 	}
-	return []figure{connects, requests, slowest, length}
+	attempts := row("attempts", func(s connload.Summary) float64 { return float64(s.Attempts) })
+	return []figure{attempts, connects, requests, slowest, length}
 }
 
 // regression compares with zero, which a ratio to ClusterMesh cannot do.

@@ -45,13 +45,13 @@ func TestDeathReportsAnOutageThatOutlastsTheWindow(t *testing.T) {
 	cluster := death("cluster", west, nil)
 
 	var out strings.Builder
-	for _, f := range cluster.figures(results, 10*time.Second) {
+	for _, f := range cluster.figures(results) {
 		_ = f.report(&out)
 	}
 	for _, want := range []string{
 		"failed connect() | 0 | 2 | 0 | 0.000 |",
 		"failed after connect() | 1 | 0 | 0 | – |",
-		"| 0 | 8.5 | 0 | 0.000; clustermesh still failed after 10s |",
+		"| 0 | 8.5 | 0 | 0.000; clustermesh still failed at the end |",
 	} {
 		if !strings.Contains(out.String(), want) {
 			t.Errorf("want %s in:\n%s", want, &out)

@@ -5,6 +5,8 @@ package main
 import (
 	"context"
 	"fmt"
+	"os/signal"
+	"syscall"
 	"time"
 
 	"causeway/testbed/internal/connload"
@@ -36,12 +38,19 @@ type loadResult struct {
 	StillFailing bool
 }
 
+// endLoad ends a worker's load before its time.
+const endLoad = syscall.SIGUSR1
+
 func runLoad(req request) (result loadResult) {
-	end := time.Now().Add(req.Length)
-	ctx, cancel := context.WithDeadline(context.Background(), end)
+	ctx, cancel := context.WithTimeout(context.Background(), req.Length)
 	defer cancel()
+	ctx, stop := signal.NotifyContext(ctx, endLoad)
+	defer stop()
+
+	ended := make(chan time.Time, 1)
+	context.AfterFunc(ctx, func() { ended <- time.Now() })
 
 	connload.Run(ctx, req.Address, loadInterval, result.Add)
-	result.StillFailing = result.LastFailure.After(end.Add(-time.Second))
+	result.StillFailing = result.LastFailure.After((<-ended).Add(-time.Second))
 	return result
 }
