@@ -4,6 +4,28 @@
 // It translates container runtime calls into requests to the node's agent, and
 // the responses into CNI results. It makes no changes itself, except when a pod
 // is deleted while the agent is down.
+//
+// # Operations
+//
+//   - ADD is idempotent. A new sandbox replaces one with the same pod name.
+//   - DEL is idempotent, and never affects a replacement sandbox.
+//   - CHECK compares the MAC, the MTU (a lower one is accepted), the addresses
+//     and, unless the plugin is chained, the default routes.
+//   - GC removes unlisted sandboxes, but not manual endpoints or other networks'
+//     containers.
+//   - STATUS succeeds if the agent has free addresses, or is down and optional.
+//
+// # Error codes
+//
+//	3     CHECK: the sandbox is unknown
+//	4     no pod name, a nonexistent namespace or an invalid name
+//	5     no permission to open the agent's socket
+//	6, 7  an unreadable or invalid configuration, a kubelet's pod on a host
+//	      without Kubernetes, or another container on a Kubernetes node
+//	8     CHECK: the pod's interface or namespace is missing
+//	11    try again later
+//	50    STATUS: pods cannot be added now
+//	999   any other error; see the message
 package cni
 
 import (
