@@ -14,8 +14,8 @@ import (
 	"causeway/testbed"
 )
 
-// Types every command of install-nodes.md, which uses examples/hosts/shop.yaml and
-// examples/hosts/policy.yaml. The cluster and the VMs are behind different NATs.
+// Types the second example of docs/use/hosts.md, which uses examples/hosts/shop.yaml
+// and examples/hosts/policy.yaml. The cluster and the VMs are behind different NATs.
 func TestKubernetesHostsPage(t *testing.T) {
 	testenv.Release(t, testenv.Hosts)
 	needBareMachines(t)
@@ -38,7 +38,13 @@ func TestKubernetesHostsPage(t *testing.T) {
 	}
 	b.on("vm1", "systemctl start postgresql@$(ls /etc/postgresql | tail -n 1)-main")
 
-	for _, block := range codeBlock.FindAllStringSubmatch(readPage(t, "../../docs/use/install-nodes.md"), -1) {
+	_, section, found := strings.Cut(readPage(t, "../../docs/use/hosts.md"), "\n## A database behind NAT\n")
+	if !found {
+		t.Fatal("docs/use/hosts.md has no section with the example")
+	}
+	section, _, _ = strings.Cut(section, "\n## ")
+
+	for _, block := range codeBlock.FindAllStringSubmatch(section, -1) {
 		session, prompted := strings.CutPrefix(block[1]+block[2], "$ ")
 		if !prompted {
 			typeWithSSH(a, session, "")
