@@ -1,6 +1,7 @@
 package manifest
 
 import (
+	"bytes"
 	"os"
 	"regexp"
 	"testing"
@@ -8,9 +9,13 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
+// The examples after this heading inspect TLS, and not all of them are policies.
+const inspectionHeading = "\n## TLS inspection\n"
+
 func TestDocumentedExamples(t *testing.T) {
 	page, err := os.ReadFile("../../docs/use/policy.md")
-	examples := regexp.MustCompile("(?s)```yaml\n(.*?)```").FindAllSubmatch(page, -1)
+	before, _, _ := bytes.Cut(page, []byte(inspectionHeading))
+	examples := regexp.MustCompile("(?s)```yaml\n(.*?)```").FindAllSubmatch(before, -1)
 	if len(examples) == 0 {
 		t.Fatal("no examples: ", err)
 	}
@@ -30,8 +35,9 @@ func TestDocumentedExamples(t *testing.T) {
 }
 
 func TestDocumentedInspections(t *testing.T) {
-	page, err := os.ReadFile("../../docs/use/tls-inspection.md")
-	examples := regexp.MustCompile("(?s)```yaml\n(apiVersion: cilium.io.*?)```").FindAllSubmatch(page, -1)
+	page, err := os.ReadFile("../../docs/use/policy.md")
+	_, after, _ := bytes.Cut(page, []byte(inspectionHeading))
+	examples := regexp.MustCompile("(?s)```yaml\n(apiVersion: cilium.io.*?)```").FindAllSubmatch(after, -1)
 	if len(examples) == 0 {
 		t.Fatal("no examples: ", err)
 	}
