@@ -38,7 +38,7 @@ func (m *mesh) serveGRPCOnly(cluster, pod string) {
 	m.Cleanup(server.Stop)
 }
 
-// TestL7HealthOfTwoPorts runs the first example of docs/use/l7.md.
+// TestL7HealthOfTwoPorts runs the example under "Health checks" in docs/use/l7.md.
 func TestL7HealthOfTwoPorts(t *testing.T) {
 	testenv.Release(t, testenv.L7)
 	testenv.Tools(t, "curl")
