@@ -69,13 +69,14 @@ func TestAL7Service(t *testing.T) {
 	}
 }
 
-// TestDocumentedManifest parses the manifest in docs/use/annotations.md.
+// TestDocumentedManifest parses the example under "Manifests" in docs/use/services.md.
 func TestDocumentedManifest(t *testing.T) {
-	page, err := os.ReadFile("../../docs/use/annotations.md")
+	page, err := os.ReadFile("../../docs/use/services.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, rest, _ := strings.Cut(string(page), "```yaml\n")
+	_, section, _ := strings.Cut(string(page), "\n## Manifests\n")
+	_, rest, _ := strings.Cut(section, "```yaml\n")
 	manifest, _, _ := strings.Cut(rest, "```")
 	services, err := ParseServices([]byte(manifest))
 	if err != nil || len(services) != 1 || !services[0].Shared || services[0].ClusterIPs[0].String() != "100.64.64.10" {
