@@ -50,7 +50,7 @@ var gatewayGroups = []Group{
 			Values:  "`true` (default, except for a Service), `false` (as in ingress-nginx)",
 			Meaning: "Verifies the certificate of an `https` [`auth-url`](ingress-nginx.md#external-authentication)"},
 		{Names: "causeway.io/underscores-in-headers", Values: "`true`, `false`",
-			Meaning: "Forwards [headers](#request-headers) with names such as `api_key`"},
+			Meaning: "Forwards [headers](ingress.md#request-headers) with names such as `api_key`"},
 	}},
 	{ID: "other", On: ingresses, Rows: []Row{
 		{Names: "causeway.io/auth-url-ca-secret", Restricts: true, Values: "A Secret",
@@ -67,7 +67,7 @@ var gatewayGroups = []Group{
 	}},
 	{ID: "cilium-ingress", On: ingresses, Prefix: "ingress.cilium.io/", LegacyPrefix: "io.cilium.ingress/", Rows: []Row{
 		{Names: "loadbalancer-mode", Values: "`shared`, `dedicated`",
-			Meaning: "See [Load balancers](#load-balancers)"},
+			Meaning: "See [Load balancers](ingress.md#load-balancers)"},
 		{Names: "loadbalancer-class", Values: "A name", Meaning: "Dedicated"},
 		{Names: "service-type", Values: "`LoadBalancer`, `NodePort`, `ClusterIP`",
 			Meaning: "Dedicated"},
@@ -81,7 +81,7 @@ var gatewayGroups = []Group{
 			Meaning: "Forwards TLS by SNI to the backend of the path `/`. A wildcard host needs a dedicated load " +
 				"balancer. An older Ingress of another namespace keeps its host"},
 		{Names: "force-https", Values: "`enabled` (default), `disabled`",
-			Meaning: "See [Redirects to HTTPS](#redirects-to-https)"},
+			Meaning: "See [Redirects to HTTPS](ingress.md#redirects-to-https)"},
 		{Names: "request-timeout", Values: "A duration, or `0s` for none (default)",
 			Meaning: "Time for the whole request"},
 	}},

@@ -35,7 +35,7 @@ var nginxGroups = []Group{
 				"requests in progress. The default burst multiplier is 5"},
 		{Names: "limit-connections"},
 		{Names: "auth-type", Restricts: true,
-			Meaning: "See [Basic authentication](#basic-authentication)"},
+			Meaning: "See [Basic authentication](ingress-nginx.md#basic-authentication)"},
 		{Names: "auth-secret auth-secret-type auth-realm"},
 		{Names: "satisfy",
 			Meaning: "With `any`, an allow list exempts nobody: all clients must authenticate, and an Event says so"},
@@ -45,7 +45,7 @@ var nginxGroups = []Group{
 				"any number of labels"},
 	}},
 	{ID: "nginx-headers", On: ingresses, Prefix: nginx, Rows: []Row{
-		{Names: "configuration-snippet", Meaning: "See [Snippets](#snippets)"},
+		{Names: "configuration-snippet", Meaning: "See [Snippets](ingress-nginx.md#snippets)"},
 		{Names: "server-snippet", Restricts: true},
 		{Names: "custom-headers",
 			Meaning: "A ConfigMap of response headers: at most 16 KiB, with values of one line. No list of allowed " +

@@ -19,7 +19,7 @@ var otherGroups = []Group{
 	{ID: "other", On: []string{"Namespace"}, Rows: []Row{
 		{Names: "clustermesh.cilium.io/global", Restricts: true,
 			Values:  "`\"true\"` (default), `\"false\"`",
-			Meaning: "With `\"false\"`, a Namespace is [local](#local-namespaces)"},
+			Meaning: "With `\"false\"`, a Namespace is [local](share.md#local-namespaces)"},
 		{Names: "causeway.io/boot-namespaces", Values: "Namespaces, separated by commas",
 			Meaning: "On the Namespace `kube-system`: their pods [start without " +
 				"etcd](new-nodes.md#pods-without-etcd)"},

@@ -17,7 +17,7 @@ var serviceGroups = []Group{
 		{Names: "service.cilium.io/affinity",
 			Choices: []string{"none", "local", "remote", "nearest"},
 			Values:  "`none` (default), `local`, `remote`, `nearest`",
-			Meaning: "Which clusters to prefer while they have backends. `nearest` goes [by RTT](#cluster-selection)"},
+			Meaning: "Which clusters to prefer while they have backends. `nearest` goes [by RTT](failover.md#cluster-selection)"},
 		{Names: "service.cilium.io/global-sync-endpoint-slices", Choices: boolean,
 			Values: "`\"true\"` (default if headless), `\"false\"` (default)",
 			Meaning: "On Kubernetes, [mirror remote endpoints](ingress-controllers.md#mirrored-endpointslices) into " +
@@ -69,7 +69,7 @@ var serviceGroups = []Group{
 		{Names: "causeway.io/l7-hash", Values: "`header:NAME`, `cookie:NAME`",
 			Meaning: "Send requests with the same value to the same backend. Excludes `lb-l7-algorithm`"},
 		{Names: "causeway.io/l7-health", Values: "`http:/PATH`, `grpc`, `grpc:SERVICE`, `tcp`",
-			Meaning: "Active [health check](#health-checks): a GET that returns 2xx or 3xx, `grpc.health.v1`, or a " +
+			Meaning: "Active [health check](l7.md#health-checks): a GET that returns 2xx or 3xx, `grpc.health.v1`, or a " +
 				"TCP connect"},
 		{Names: "causeway.io/l7-health-interval",
 			Values: "100ms to 5m (2s, or the timeout if longer)", Meaning: "Time between checks"},
@@ -79,7 +79,7 @@ var serviceGroups = []Group{
 		{Names: "causeway.io/l7-retries", Values: "0 to 10 (2)",
 			Meaning: "Attempts after the first"},
 		{Names: "causeway.io/l7-retry-on", Values: "`unavailable` (unset)",
-			Meaning: "Also [retry gRPC calls](#grpc-retries) that fail with `UNAVAILABLE`"},
+			Meaning: "Also [retry gRPC calls](l7.md#grpc-retries) that fail with `UNAVAILABLE`"},
 		{Names: "causeway.io/l7-retry-budget", Values: "`\"0%\"` to `\"100%\"` (20%)",
 			Meaning: "Retries as a share of all requests. Ten per second are always allowed"},
 		{Names: "causeway.io/l7-try-timeout", Values: "1ms to 24h, 0s for none (none)",
