@@ -150,10 +150,12 @@ func TestScenarioFilesAreValid(t *testing.T) {
 
 // The documentation covers every step, and its examples parse.
 func TestScenarioDocs(t *testing.T) {
-	text, err := os.ReadFile("../docs/develop/scenarios.md")
+	page, err := os.ReadFile("../docs/develop/testing.md")
 	if err != nil {
 		t.Fatal(err)
 	}
+	_, text, _ := strings.Cut(string(page), "\n## Scenarios\n")
+	text, _, _ = strings.Cut(text, "\n## ")
 	var patterns []string
 	for _, p := range actions {
 		patterns = append(patterns, p.pattern)
@@ -162,25 +164,25 @@ func TestScenarioDocs(t *testing.T) {
 		patterns = append(patterns, p.pattern)
 	}
 	for _, p := range patterns {
-		if !strings.Contains(string(text), "| `"+p+"` |") {
-			t.Errorf("docs/develop/scenarios.md does not explain %q", p)
+		if !strings.Contains(text, "| `"+p+"` |") {
+			t.Errorf("docs/develop/testing.md does not explain %q", p)
 		}
 	}
-	for _, row := range regexp.MustCompile("(?m)^\\| `([^`]+)` \\|").FindAllStringSubmatch(string(text), -1) {
+	for _, row := range regexp.MustCompile("(?m)^\\| `([^`]+)` \\|").FindAllStringSubmatch(text, -1) {
 		known := false
 		for _, p := range append(patterns, "clusters NAME…", "nodes N", "service NAME on every node", "CONDITION", "within DURATION: CONDITION", "for DURATION: CONDITION", "from here on: CONDITION", "up to here") {
 			known = known || p == row[1]
 		}
 		if !known {
-			t.Errorf("docs/develop/scenarios.md explains %q, which there is not", row[1])
+			t.Errorf("docs/develop/testing.md explains %q, which there is not", row[1])
 		}
 	}
-	examples := regexp.MustCompile("(?s)```scenario\n(.*?)```").FindAllStringSubmatch(string(text), -1)
+	examples := regexp.MustCompile("(?s)```scenario\n(.*?)```").FindAllStringSubmatch(text, -1)
 	if len(examples) == 0 {
-		t.Error("docs/develop/scenarios.md has no example")
+		t.Error("docs/develop/testing.md has no example")
 	}
 	for _, e := range examples {
-		if _, err := ParseScenario("docs/develop/scenarios.md", []byte(e[1]), false); err != nil {
+		if _, err := ParseScenario("docs/develop/testing.md", []byte(e[1]), false); err != nil {
 			t.Error(err)
 		}
 	}
