@@ -40,7 +40,7 @@ var kubernetesTestbedPageOutcomes = []trialOutcome{
 	{command: "clusterset.local/hostname", prints: `books-\w+-\w+`},
 }
 
-// Each command of docs/use/testbed.md is typed into a shell, in the page's order.
+// Each command of the walkthrough in docs/develop/testbed.md is typed into a shell, in order.
 func TestTestbedPage(t *testing.T) {
 	testenv.Release(t, testenv.Mesh)
 	testenv.Tools(t, "curl")
@@ -57,11 +57,13 @@ func TestKubernetesTestbedPage(t *testing.T) {
 	newReader(t).follow(kubernetes, kubernetesTestbedPageOutcomes)
 }
 
-// testbedPage returns the commands of the page's two parts, each of which starts a
+// testbedPage returns the commands of the walkthrough's two parts, each of which starts a
 // test-bed.
 func testbedPage(t *testing.T) (plain, kubernetes []string) {
 	t.Helper()
-	for _, command := range commandsIn(t, readPage(t, "../../docs/use/testbed.md")) {
+	_, walkthrough, _ := strings.Cut(readPage(t, "../../docs/develop/testbed.md"), "\n## Walkthrough\n")
+	walkthrough, _, _ = strings.Cut(walkthrough, "\n## ")
+	for _, command := range commandsIn(t, walkthrough) {
 		switch {
 		case command == "go build -o /usr/local/bin/ ./cmd/clustermesh", command == "go tool task kubernetes":
 			// All tests share these binaries.
