@@ -9,6 +9,7 @@ import (
 
 // BenchmarkServiceConnect opens and resets a connection to a healthy Service. One thread is both
 // client and server, so that the result is the kernel's CPU time, without scheduling.
+// The target is 0.97 of the rate without recording the SYN and checking the backend's identity.
 func BenchmarkServiceConnect(b *testing.B) {
 	for _, place := range []string{"same node", "peer"} {
 		b.Run(place, func(b *testing.B) {

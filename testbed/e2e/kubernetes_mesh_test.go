@@ -359,7 +359,7 @@ func TestKubernetesPropagation(t *testing.T) {
 	testenv.Measures(t)
 	const (
 		changes = 80
-		all     = 500 * time.Millisecond // from the write on
+		all     = 500 * time.Millisecond // from the write on; on an idle machine, the target is 25 ms
 		ours    = 200 * time.Millisecond // from the watch event
 
 		annotated = 2 * time.Second // including kubectl

@@ -12,6 +12,10 @@
 # identities and each endpoint's address, and measures one agent and the etcds:
 #   go tool task bench:scale -- --peers 4
 #   go tool task bench:scale -- --peers 4 --endpoints 1000000
+#
+# It only reports. With --peers 4, the targets are a first sync within 6 s for 100,000 endpoints
+# and 60 s for a million, a new pod's wait of 1 s meanwhile, and 0.5 ms of CPU time per change.
+# With a million, they are also 1,100 MB of RSS and 3 % of a core without changes.
 source internal/dev/scripts/lib.sh
 
 go run ./cmd/clustermesh testbed scale "$@"
