@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -20,15 +21,20 @@ import (
 	"mvdan.cc/sh/v3/syntax"
 )
 
+// markedSteps matches a task of the manual. testbed/internal/transcript, which this
+// package cannot import, explains and checks the marks.
+var markedSteps = regexp.MustCompile(`(?ms)^<!-- Steps: .*?^<!-- End of steps\. -->$`)
+
 // TestIntroductoryCommandsPassTheirChecks runs the command lines of the README, the
-// guide, the tutorial and the help, and fails for a usage error. Many checks are in
-// the commands themselves, where parsing does not reach them.
+// tutorial, the marked steps and the help, and fails for a usage error. Many checks
+// are in the commands themselves, where parsing does not reach them.
 func TestIntroductoryCommandsPassTheirChecks(t *testing.T) {
 	scripts := map[string]string{}
 	for page, text := range pages(t) {
-		if page == "README.md" || page == "docs/use/tutorial.md" || strings.HasPrefix(page, "docs/guide/") {
-			scripts[page] = typedLines(text)
+		if page != "README.md" && page != "docs/use/tutorial.md" {
+			text = strings.Join(markedSteps.FindAllString(text, -1), "\n")
 		}
+		scripts[page] = typedLines(text)
 	}
 	root, _ := newRootCommand(clitest.NewEnv(io.Discard, io.Discard, nil))
 	eachCommand(root, func(c *cobra.Command) { scripts[c.CommandPath()+" --help"] = c.Example })

@@ -116,16 +116,17 @@ func (a appsBed) await(what string, check func() error) {
 	})
 }
 
-// follow runs a page's first code block that has all of the texts. If the block
+// follow runs a task's first code block that has all of the texts. If the block
 // has prompts, its other lines must be in the output: see transcript.Match.
-func (a appsBed) follow(page string, texts ...string) error {
+func (a appsBed) follow(name string, texts ...string) error {
 	a.Helper()
-	blocks := codeBlock.FindAllStringSubmatch(readPage(a.T, page), -1)
+	task := findTask(a.T, name)
+	blocks := codeBlock.FindAllStringSubmatch(task.Steps+task.Undo, -1)
 	i := slices.IndexFunc(blocks, func(block []string) bool {
 		return !slices.ContainsFunc(texts, func(text string) bool { return !strings.Contains(block[1], text) })
 	})
 	if i < 0 {
-		a.Fatalf("%s has no code block with %q", page, texts)
+		a.Fatalf("the task %s has no code block with %q", name, texts)
 	}
 	var script string
 	var want []string

@@ -5,9 +5,9 @@ import (
 	"strings"
 )
 
-const statefulGuide = "../../docs/guide/stateful.md"
+const statefulTask = "stateful"
 
-// inMember runs a script in CLUSTER/POD of the guide's namespace.
+// inMember runs a script in CLUSTER/POD of the examples' namespace.
 func (a appsBed) inMember(member, script string) (string, error) {
 	cluster, pod, _ := strings.Cut(member, "/")
 	return a.try("", "--context", cluster, "-n", "data", "exec", pod, "--", "timeout", "30", "sh", "-c", script)
@@ -61,12 +61,12 @@ func redisExample() application {
 		}
 	}
 	return application{"Redis", appPhases{
-		"is deployed": func(a appsBed) { a.noError(a.follow(statefulGuide, "examples/stateful/redis.yaml")) },
+		"is deployed": func(a appsBed) { a.noError(a.follow(statefulTask, "examples/stateful/redis.yaml")) },
 		"works": func(a appsBed) {
 			for _, member := range members {
 				a.awaitPrints("east/redis-0", "redis-cli -h "+memberName(member)+" ping", "PONG")
 			}
-			a.noError(a.follow(statefulGuide, "--cluster create"))
+			a.noError(a.follow(statefulTask, "--cluster create"))
 			serves("first")(a)
 		},
 		"in a partition": func(a appsBed) {
@@ -83,7 +83,7 @@ func etcdExample() application {
 	const east, west = "east/etcd-0", "west/etcd-0"
 	hasQuorum := func(value string) func(appsBed) {
 		return func(a appsBed) {
-			a.await("a quorum", func() error { return a.follow(statefulGuide, "etcdctl put") })
+			a.await("a quorum", func() error { return a.follow(statefulTask, "etcdctl put") })
 			a.awaitPrints(west, "etcdctl put from-west "+value, "OK")
 			a.awaitPrints(east, "etcdctl get from-west", value)
 			a.awaitPrints("east/etcd-1", "etcdctl get from-west", value)
@@ -91,7 +91,7 @@ func etcdExample() application {
 	}
 	return application{"etcd", appPhases{
 		"is deployed": func(a appsBed) {
-			a.noError(a.follow(statefulGuide, "examples/stateful/etcd-certs.sh", "examples/stateful/etcd.yaml"))
+			a.noError(a.follow(statefulTask, "examples/stateful/etcd-certs.sh", "examples/stateful/etcd.yaml"))
 		},
 		"works": hasQuorum("first"),
 		"in a partition": func(a appsBed) {
@@ -118,7 +118,7 @@ func postgresExample() application {
 	}
 	replicates := func(a appsBed, value string) {
 		a.awaitPrints(standby, sql("TABLE notes"), value)
-		a.await("streaming", func() error { return a.follow(statefulGuide, "pg_stat_replication") })
+		a.await("streaming", func() error { return a.follow(statefulTask, "pg_stat_replication") })
 	}
 	serial := func(a appsBed) string {
 		out, err := a.inMember(primary,
@@ -128,7 +128,7 @@ func postgresExample() application {
 	}
 	var firstSerial string
 	return application{"PostgreSQL", appPhases{
-		"is deployed": func(a appsBed) { a.noError(a.follow(statefulGuide, "examples/stateful/postgres.yaml")) },
+		"is deployed": func(a appsBed) { a.noError(a.follow(statefulTask, "examples/stateful/postgres.yaml")) },
 		"works": func(a appsBed) {
 			a.awaitPrints(primary, sql("CREATE TABLE IF NOT EXISTS notes (note text)"), "CREATE TABLE")
 			insert(a, "first")

@@ -39,7 +39,7 @@ func testApplications(a appsBed) {
 			return check != nil && !a.part(app.name+" "+name, check)
 		})
 	}
-	a.noError(a.follow(statefulGuide, "create namespace"))
+	a.noError(a.follow(statefulTask, "create namespace"))
 	phase("is deployed")
 	a.part("connectivity test", func(a appsBed) {
 		out := a.must("connectivity", "test", "--context", "east", "--context", "west")
@@ -57,7 +57,7 @@ func testApplications(a appsBed) {
 	deletePods(a.kube, "west", "data", "redis-0", "etcd-0", "postgres-0")
 	phase("with a new pod")
 	if !a.Failed() { // Otherwise keep the pods' logs.
-		a.noError(a.follow(statefulGuide, "delete namespace"))
+		a.noError(a.follow(statefulTask, "delete namespace"))
 	}
 	phase("with a dead cluster")
 }

@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	traefikPage = "../../docs/guide/traefik.md"
+	traefikTask = "traefik"
 	traefikURL  = "http://traefik.example-traefik/"
 	// The example's Services, and their paths.
 	viaClusterIP, viaSlices = "by-cluster-ip", "by-slices"
@@ -20,7 +20,7 @@ const (
 func traefikExample() application {
 	return application{"Traefik", appPhases{
 		"is deployed": func(a appsBed) {
-			a.noError(a.follow(traefikPage, "apply", "examples/ingress/traefik.yaml", "examples/ingress/hello.yaml"))
+			a.noError(a.follow(traefikTask, "apply", "examples/ingress/traefik.yaml", "examples/ingress/hello.yaml"))
 		},
 		"works":               appsBed.checkTraefikSelection,
 		"in a partition":      func(a appsBed) { a.awaitBothPaths("east") },
@@ -68,13 +68,13 @@ func (a appsBed) checkTraefikSelection() {
 		hello.in(cluster, "rollout", "status", "deployment/hello", inTime)
 	}
 	a.awaitBothPaths("east")
-	a.noError(a.follow(traefikPage, "curl"))
+	a.noError(a.follow(traefikTask, "curl"))
 
-	a.noError(a.follow(traefikPage, "drain --cluster east"))
+	a.noError(a.follow(traefikTask, "drain --cluster east"))
 	a.awaitPath(viaClusterIP, "west")
 	// Kubernetes owns the slice of the local pods.
 	a.awaitPath(viaSlices, "east", "west")
-	a.noError(a.follow(traefikPage, "drain --undo"))
+	a.noError(a.follow(traefikTask, "drain --undo"))
 	a.awaitBothPaths("east")
 
 	hello.in("east", "scale", "deployment/hello", "--replicas=0")

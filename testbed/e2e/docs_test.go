@@ -19,7 +19,7 @@ func TestDocsMatchReleaseTests(t *testing.T) {
 		rebuildSteps(t, "With Helm and Peerings", 4)
 	})
 	t.Run("ports", func(t *testing.T) { documentedPorts(t) })
-	t.Run("tutorial", func(t *testing.T) { tutorial.read(t) })
+	t.Run("tutorial", func(t *testing.T) { readTutorial(t) })
 	t.Run("test-bed", func(t *testing.T) {
 		plain, kubernetes := testbedPage(t)
 		commands := strings.Join(slices.Concat(plain, kubernetes), "\n") + "\n"
@@ -30,18 +30,18 @@ func TestDocsMatchReleaseTests(t *testing.T) {
 		}
 	})
 	t.Run("guide", func(t *testing.T) {
-		for _, page := range slices.Concat(guideTasksOnRealNodes, guideTasks) {
-			page.read(t)
+		for _, task := range slices.Concat(guideTasksOnRealNodes, guideTasks) {
+			task.read(t)
 		}
 		var setup string
-		for _, page := range guideSetup {
-			steps, _ := page.read(t)
+		for _, task := range guideSetup {
+			steps, _ := task.read(t)
 			setup += steps
 		}
 		for _, command := range commandsIn(t, readPage(t, "../../README.md")) {
-			command = strings.TrimSuffix(command, " --mode chained") // The guide has it in a table.
+			command = strings.TrimSuffix(command, " --mode chained") // The install page has it in a table.
 			if strings.HasPrefix(command, "clustermesh ") && !strings.Contains(setup, "\n$ "+command+"\n") {
-				t.Errorf("the guide lacks the README's command %s", command)
+				t.Errorf("the manual's steps lack the README's command %s", command)
 			}
 		}
 	})

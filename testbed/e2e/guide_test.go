@@ -18,21 +18,21 @@ import (
 	"causeway/testbed/internal/transcript"
 )
 
-// guidePage names a page of docs/guide, and the files that its commands must use.
-type guidePage struct {
+// manualTask names a [transcript.Task], and the files that its commands must use.
+type manualTask struct {
 	name     string
 	examples []string
 }
 
 var (
-	// The tasks depend on these pages, so they are undone last.
-	guideSetup = []guidePage{
+	// The other tasks depend on these, so they are undone last.
+	guideSetup = []manualTask{
 		{name: "install"},
 		{name: "connect"},
 		{"share", []string{"examples/shop/app.yaml", "examples/shop/global.yaml", "examples/shop/requests.sh"}},
 	}
 	// testbed/realnodes types these, in both modes.
-	guideTasksOnRealNodes = []guidePage{
+	guideTasksOnRealNodes = []manualTask{
 		{"failover", []string{"examples/shop/failover.yaml"}},
 		{"canary", []string{"examples/shop/canary.yaml"}},
 		{"l7", []string{"examples/shop/l7.yaml"}},
@@ -43,13 +43,13 @@ var (
 		{"diagnose", []string{"examples/shop/wrong-port.yaml"}},
 		{name: "backup"},
 	}
-	guideTasks = []guidePage{
+	guideTasks = []manualTask{
 		{name: "upgrade"},
 		{"vm", []string{"examples/shop/vm.yaml", "examples/shop/vm-server.sh"}},
 	}
 )
 
-// TestKubernetesGuide types the guide's pages that real nodes cannot run.
+// TestKubernetesGuide types the manual's tasks that real nodes cannot run.
 func TestKubernetesGuide(t *testing.T) {
 	testenv.Release(t, testenv.Applications)
 	testenv.Bed(t)
@@ -65,39 +65,52 @@ func TestKubernetesGuide(t *testing.T) {
 	}
 	a.noError(testbed.MachinesOf(a.bed).Add(t.Context(), "vm1", testbed.MachineOptions{}))
 	shell.preamble += fmt.Sprintf("ssh() { clustermesh testbed --dir %q exec machine:vm1 -- sh -c \"${*:2}\"; }\n", a.bed.Dir())
-	for _, page := range guideSetup {
-		steps, _ := page.read(t)
-		a.part(page.name, func(a appsBed) { shell.follow(a, steps) })
+	for _, task := range guideSetup {
+		steps, _ := task.read(t)
+		a.part(task.name, func(a appsBed) { shell.follow(a, steps) })
 		if shell.failed {
 			t.FailNow()
 		}
 	}
-	for _, page := range guideTasks {
-		steps, undo := page.read(t)
-		a.part(page.name, func(a appsBed) { shell.follow(a, steps+undo) })
+	for _, task := range guideTasks {
+		steps, undo := task.read(t)
+		a.part(task.name, func(a appsBed) { shell.follow(a, steps+undo) })
 	}
-	for _, page := range slices.Backward(guideSetup) {
-		_, undo := page.read(t)
-		a.part("undo "+page.name, func(a appsBed) { shell.follow(a, undo) })
+	for _, task := range slices.Backward(guideSetup) {
+		_, undo := task.read(t)
+		a.part("undo "+task.name, func(a appsBed) { shell.follow(a, undo) })
 	}
 }
 
-// read also checks that the page's YAML is quoted from its examples.
-func (p guidePage) read(t *testing.T) (steps, undo string) {
-	steps, undo, _ = strings.Cut(readPage(t, "../../docs/guide/"+p.name+".md"), "\n## Undo\n")
+func findTask(t *testing.T, name string) transcript.Task {
+	t.Helper()
+	task, err := transcript.Find("../..", name)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return task
+}
+
+func (m manualTask) read(t *testing.T) (steps, undo string) {
+	task := findTask(t, m.name)
+	m.checkExamples(t, task.Steps)
+	return task.Steps, task.Undo
+}
+
+// checkExamples checks that the steps use the examples, and quote their YAML from them.
+func (m manualTask) checkExamples(t *testing.T, steps string) {
 	var files string
-	for _, file := range p.examples {
+	for _, file := range m.examples {
 		files += readPage(t, "../../"+file)
 		if !strings.Contains(steps, " "+file) {
-			t.Errorf("no command of %s uses %s", p.name, file)
+			t.Errorf("no command of %s uses %s", m.name, file)
 		}
 	}
 	for _, block := range yamlBlock.FindAllStringSubmatch(steps, -1) {
 		if err := transcript.Match(files, strings.Split(block[1], "\n")); err != nil {
-			t.Errorf("the examples of %s: %v", p.name, err)
+			t.Errorf("the examples of %s: %v", m.name, err)
 		}
 	}
-	return steps, undo
 }
 
 // guideShell keeps a reader's variables from one command to the next.

@@ -9,6 +9,7 @@ import (
 
 	"causeway/k8s/install"
 	"causeway/testbed/internal/host"
+	"causeway/testbed/internal/transcript"
 )
 
 // kubectlLine matches a call of kubectl on a line of its own, or amid a text.
@@ -63,7 +64,7 @@ func (k *kube) applyGatewayPage() (undo func()) {
 }
 
 // tryKubectlOfPages enters each kubectl of the manual in the cluster east, where
-// Causeway is installed. The test-bed's page has a test of its own.
+// Causeway is installed. The test-bed's page and the marked tasks have tests of their own.
 func (k *kube) tryKubectlOfPages() {
 	k.Helper()
 	home := k.TempDir()
@@ -88,7 +89,8 @@ func (k *kube) tryKubectlOfPages() {
 	}
 	tried := map[string]bool{}
 	for _, page := range append(pages, "../../README.md") {
-		for _, m := range kubectlLine.FindAllStringSubmatch(readPage(k.T, page), -1) {
+		text := transcript.WithoutTasks(readPage(k.T, page))
+		for _, m := range kubectlLine.FindAllStringSubmatch(text, -1) {
 			command := m[1] + m[2]
 			if filepath.Base(page) == "testbed.md" || tried[command] {
 				continue

@@ -11,7 +11,13 @@ import (
 	"causeway/testbed/internal/transcript"
 )
 
-var tutorial = guidePage{"../use/tutorial", []string{"examples/tutorial/shop.yaml", "examples/tutorial/failover.yaml"}}
+// readTutorial omits the steps for kind, which testbed/realnodes types.
+func readTutorial(t *testing.T) string {
+	page := transcript.WithoutTasks(readPage(t, "../../docs/use/tutorial.md"))
+	tutorial := manualTask{"tutorial", []string{"examples/tutorial/shop.yaml", "examples/tutorial/failover.yaml"}}
+	tutorial.checkExamples(t, page)
+	return page
+}
 
 // TestTutorial types the tutorial's commands into a shell, in the page's order,
 // and looks for the output that the page shows.
@@ -19,7 +25,7 @@ func TestTutorial(t *testing.T) {
 	testenv.Release(t, testenv.Mesh)
 	testenv.Tools(t, "curl")
 	t.Parallel()
-	page, _ := tutorial.read(t)
+	page := readTutorial(t)
 	// The UI takes another port if its default is in use.
 	page = strings.ReplaceAll(page, "127.0.0.1:12000", "127.0.0.1:…")
 

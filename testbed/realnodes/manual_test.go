@@ -58,7 +58,7 @@ func TestREADME(t *testing.T) {
 	allClientsGet("100 east")
 }
 
-// guideTasks are the pages that start from the shared Service, and need neither
+// guideTasks are the tasks that start from the shared Service, and need neither
 // a registry nor a VM.
 var guideTasks = []string{"failover", "canary", "l7", "default-deny", "gateway", "scope", "drain", "diagnose"}
 
@@ -68,16 +68,16 @@ const (
 	addressPool = "172.18.0.128/28"
 )
 
-func followTasks(b bed, r reader, pages ...string) {
-	for _, page := range pages {
-		b.stage(page, func(b bed) {
-			steps, undo := guidePage(b, page)
+func followTasks(b bed, r reader, names ...string) {
+	for _, name := range names {
+		b.stage(name, func(b bed) {
+			steps, undo := taskSteps(b, name)
 			r.follow(b, slices.Concat(steps, undo)...)
 		})
 	}
 }
 
-// TestGuide types the guide in cni mode, beside kube-proxy.
+// TestGuide types the manual's tasks in cni mode, beside kube-proxy.
 func TestGuide(t *testing.T) {
 	testenv.Release(t, testenv.Nodes)
 	testenv.RealNodes(t)
@@ -86,8 +86,8 @@ func TestGuide(t *testing.T) {
 	r := newReader(b, pagePool, addressPool)
 
 	var undoAll []transcript.Step
-	for _, page := range []string{"install", "connect", "share"} {
-		steps, undo := guidePage(b, page)
+	for _, name := range []string{"install", "connect", "share"} {
+		steps, undo := taskSteps(b, name)
 		r.follow(b, steps...)
 		undoAll = append(undo, undoAll...)
 	}
@@ -98,7 +98,7 @@ func TestGuide(t *testing.T) {
 
 var kindLoad = regexp.MustCompile(`^kind load image-archive (\S+) --name (\w+)$`)
 
-// TestKindPage types the page for kind, and then the guide's tasks in chained
+// TestKindPage types the steps for kind, and then the other tasks in chained
 // mode. The bed stands in for the kind command.
 func TestKindPage(t *testing.T) {
 	testenv.Release(t, testenv.Nodes)
@@ -126,7 +126,7 @@ func TestKindPage(t *testing.T) {
 		}
 	}
 
-	steps, undo := guidePage(b, "kind")
+	steps, undo := taskSteps(b, "kind")
 	follow(steps)
 	followTasks(b, r, guideTasks...)
 	follow(undo)

@@ -53,14 +53,11 @@ func readPage(b bed, path string) string {
 	return string(text)
 }
 
-// guidePage returns the steps of a page of the guide, and those that undo them.
-func guidePage(b bed, name string) (steps, undo []transcript.Step) {
-	before, after, _ := strings.Cut(readPage(b, "docs/guide/"+name+".md"), "\n## Undo\n")
-	steps = transcript.Steps(before)
-	if len(steps) == 0 {
-		b.t.Fatalf("the page %s has no commands", name)
-	}
-	return steps, transcript.Steps(after)
+// taskSteps returns the steps of a task in the manual, and those that undo them.
+func taskSteps(b bed, name string) (steps, undo []transcript.Step) {
+	task, err := transcript.Find(checkout, name)
+	b.must(err)
+	return transcript.Steps(task.Steps), transcript.Steps(task.Undo)
 }
 
 // enter types a command, whose output must have some lines.

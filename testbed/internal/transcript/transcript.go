@@ -1,4 +1,4 @@
-// Package transcript reads the commands and output that the guide's pages show,
+// Package transcript reads the commands and output that the manual's pages show,
 // for the tests that type them.
 package transcript
 
@@ -20,9 +20,9 @@ type Step struct {
 var (
 	fencedBlock = regexp.MustCompile("(?ms)^```\\w*\n(.*?)^```$")
 	query       = regexp.MustCompile(
-		`requests\.sh|curl |testbed load |describe service |` +
+		`(requests|grpc)\.sh|curl |testbed load |describe service |get peerings|'(SHOW|TABLE) |` +
 			`clustermesh (status|events|observe|troubleshoot|service (list|exposed)|policy|peers (west )?--)`)
-	failure    = regexp.MustCompile(`^(curl: \(28\)|cause:|\S+: problems$)`)
+	failure    = regexp.MustCompile(`^(curl: \(28\)|psql: error:|ERROR: |cause:|\S+: problems$)`)
 	roughCount = regexp.MustCompile(`~\d+`)
 )
 

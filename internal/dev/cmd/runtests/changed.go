@@ -64,7 +64,7 @@ var watched = map[string][]string{
 		"agent/internal/flows", "testbed/internal/kubeadm", "testbed/thirdparty/flannel",
 	},
 	"applications": {
-		"examples", "docs/guide", "deploy/image", "k8s", "k8s/controller", "clustermesh/peering", "agent/internal/workloads", "observe/diagnose/connectivity",
+		"examples", "docs/use", "deploy/image", "k8s", "k8s/controller", "clustermesh/peering", "agent/internal/workloads", "observe/diagnose/connectivity",
 	},
 	"hosts": {
 		"agent/host/hostdns", "agent/host/hostgroup", "agent/internal/external", "agent/internal/hostservices", "agent/internal/pods",
@@ -72,7 +72,7 @@ var watched = map[string][]string{
 	},
 	"nodes": {
 		"testbed/realnodes", "testbed/internal/kubeadm", "deploy/image", "k8s/install", "k8s/cni", "datapath", "tunnel",
-		"agent/internal/pods", "agent/internal/services", "testbed/thirdparty/flannel", "testbed/internal/connload",
+		"agent/internal/pods", "agent/internal/services", "testbed/thirdparty/flannel", "testbed/internal/connload", "examples/application",
 	},
 	"portable": {"cmd"},
 	"modules":  {"testbed/thirdparty/kubernetes", "deploy/package"},
