@@ -11,14 +11,14 @@ import (
 )
 
 func TestExamplesAreTestedAndDocumented(t *testing.T) {
-	users := map[string][]string{"page": slices.Collect(maps.Values(pages(t))), "test in testbed/e2e": nil}
-	tests, _ := filepath.Glob("testbed/e2e/*_test.go") // The pattern is valid.
+	users := map[string][]string{"page": slices.Collect(maps.Values(pages(t))), "test in testbed": nil}
+	tests, _ := filepath.Glob("testbed/*/*_test.go") // The pattern is valid.
 	for _, file := range tests {
 		source, err := os.ReadFile(file)
 		if err != nil {
 			t.Fatal(err)
 		}
-		users["test in testbed/e2e"] = append(users["test in testbed/e2e"], string(source))
+		users["test in testbed"] = append(users["test in testbed"], string(source))
 	}
 	err := filepath.WalkDir("examples", func(file string, entry fs.DirEntry, err error) error {
 		if err != nil || entry.IsDir() {

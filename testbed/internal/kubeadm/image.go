@@ -19,7 +19,7 @@ import (
 const (
 	// WorkloadImage runs cmd/workload. Every node has it.
 	WorkloadImage = "images.test/workload:1"
-	// shopImage is what examples/shop uses. The workload stands in for it.
+	// shopImage is what the examples use. The workload stands in for it.
 	shopImage = "registry.k8s.io/e2e-test-images/agnhost:2.53"
 
 	searchPath = "PATH=/usr/local/bin:/usr/sbin:/usr/bin"

@@ -9,6 +9,8 @@
 //	workload webhook       an admission webhook on port 8443 that labels objects
 //	workload podnet        the daemon of the pod network ptp
 //	workload porter        like agnhost: respond on port 8080 with $SERVE_PORT_8080
+//	workload grpc-health-checking
+//	                       like agnhost: serve gRPC's health service on port 5000
 //	workload pause         do nothing
 package main
 
@@ -29,7 +31,7 @@ func main() {
 
 func run(args []string) error {
 	if len(args) == 0 {
-		return errors.New("specify serve, probe, repeat, load, webhook, podnet, porter or pause")
+		return errors.New("specify serve, probe, repeat, load, webhook, podnet, porter, grpc-health-checking or pause")
 	}
 
 	switch args[0] {
@@ -50,6 +52,8 @@ func run(args []string) error {
 		return podNetwork()
 	case "porter":
 		return porter()
+	case "grpc-health-checking":
+		return grpcHealth()
 	case "pause":
 		time.Sleep(math.MaxInt64)
 		return nil
