@@ -11,13 +11,13 @@ import (
 )
 
 var (
-	pagePath = regexp.MustCompile(`docs/use/([a-z0-9-]+)\.md`)
+	pagePath = regexp.MustCompile(`docs/use/([a-z0-9-]+)\.md(#[a-z0-9-]+)?`)
 	// literal matches flags and examples, which Markdown would alter.
 	literal = regexp.MustCompile(`--[a-z][a-z=-]*|\[\{.*?\}\]|\{[^{}]*(\{.*?\})?\}|[A-Z]+(\[[^ ]*\])|vault://\S+|_acme\S+|\*`)
 )
 
 func markdown(text string) string {
-	return pagePath.ReplaceAllString(literal.ReplaceAllString(text, "`$0`"), "[$1]($1.md)")
+	return pagePath.ReplaceAllString(literal.ReplaceAllString(text, "`$0`"), "[$1]($1.md$2)")
 }
 
 // code formats a table cell, which is empty for a zero value.
