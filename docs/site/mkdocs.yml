@@ -1,4 +1,4 @@
-# Run with "go tool task docs". hooks.py supplies the pages and the navigation.
+# Run with "go tool task docs". hooks.py supplies the pages, the navigation and the redirects.
 site_name: Causeway
 docs_dir: assets
 site_dir: ../../site
