@@ -141,7 +141,7 @@ tasks:
   nodes:
     desc: "Install what real kubeadm nodes need, or run such clusters by hand (root)"
     summary: |
-      Needs mmdebstrap and micromamba. docs/develop/real-nodes.md lists the commands.
+      Needs mmdebstrap and micromamba. docs/develop/testbed.md#real-nodes lists the commands.
 
       Install, once:       go tool task nodes
       Start two clusters:  go tool task nodes -- up east west,network=ptp
@@ -311,7 +311,7 @@ tasks:
     desc: "Build the release: archives, packages, images, the chart, SBOMs and checksums"
     summary: |
       Writes the files of the version in internal/version to dist. The same commit and Go version
-      give the same bytes. docs/use/versions.md lists the files.
+      give the same bytes. docs/use/upgrade.md#support-policy lists the files.
 
       Another directory, one platform:  go tool task release -- -output /tmp/dist -os linux -arch amd64
     preconditions:
@@ -388,7 +388,7 @@ tasks:
     desc: "Many features together for 90 minutes, under churn, rotations and restarts (root)"
     summary: |
       Fails if a connection breaks, a denied request passes, or memory, files, goroutines or tables
-      grow. See docs/develop/soak.md.
+      grow. See docs/develop/testing.md#soak-test.
 
       Another duration, or an earlier run's events:  go tool task soak:mesh DURATION=8h SEED=7
     # With CI=true, a missing program fails the test instead of skipping it.

@@ -29,7 +29,7 @@ type Config struct {
 	// WireGuard encryption between nodes.
 	Encryption EncryptionConfig `json:"encryption,omitzero"`
 	// How pod traffic travels within the cluster: tunnel, or hybrid for
-	// [native routing](native-routing.md) between the nodes whose network carries pod
+	// [native routing](cni.md#native-routing) between the nodes whose network carries pod
 	// IPs. Hybrid needs encryption.mode inter-cluster or off. Default tunnel.
 	Routing api.RoutingMode `json:"routing,omitempty"`
 	// Source NAT for pod traffic that leaves the mesh.
@@ -38,13 +38,13 @@ type Config struct {
 	LoadBalancer settings.LoadBalancer `json:"loadBalancer,omitzero"`
 	// Sizes of the BPF maps that grow with the mesh.
 	Maps MapsConfig `json:"maps,omitzero"`
-	// [BIG TCP](big-tcp.md) for pods: off, on or auto. It raises the GSO and GRO
+	// [BIG TCP](cni.md#big-tcp) for pods: off, on or auto. It raises the GSO and GRO
 	// limits of the node's interfaces. With auto, it is enabled only while it slows
 	// down no path. Default off.
 	BigTCP api.BigTCPMode `json:"bigTCP,omitempty"`
 	// How network policies are enforced.
 	Policy PolicyConfig `json:"policy,omitzero"`
-	// IDs of the [limitations](limitations.md) that you accept. They then do not
+	// IDs of the [limitations](troubleshooting.md#acknowledging-a-limitation) that you accept. They then do not
 	// degrade the node's status. Default: none.
 	Acknowledge []string `json:"acknowledge,omitempty"`
 	// The Prometheus endpoint.
@@ -54,7 +54,7 @@ type Config struct {
 	Flows FlowsConfig `json:"flows,omitzero"`
 	// Hubble's gRPC API, which serves the flows of the whole mesh.
 	Hubble HubbleConfig `json:"hubble,omitzero"`
-	// The read-only API that the [shared UI](shared-ui.md) queries.
+	// The read-only API that the [shared UI](flows.md#shared-ui) queries.
 	UI UIConfig `json:"ui,omitzero"`
 	// The xDS server for Envoy and proxyless gRPC clients.
 	XDS XDSConfig `json:"xds,omitzero"`
@@ -66,7 +66,7 @@ type Config struct {
 	Transit TransitConfig `json:"transit,omitzero"`
 	// The authoritative DNS server for host names that several clusters serve.
 	GlobalDNS GlobalDNSConfig `json:"globalDNS,omitzero"`
-	// [Service names](host-dns.md) on a host without Kubernetes.
+	// [Service names](hosts.md#service-names-on-hosts) on a host without Kubernetes.
 	HostDNS HostDNSConfig `json:"hostDNS,omitzero"`
 	// The L7 proxy process.
 	Proxy ProxyConfig `json:"proxy,omitzero"`
@@ -137,14 +137,14 @@ type ClusterConfig struct {
 	RouteByAddress bool `json:"routeByAddress,omitempty"`
 	// Declares that podCIDRs contain only pods. With routeByAddress, encryption mode
 	// all needs that outside an overlay, because it drops packets to
-	// [unknown addresses](encryption.md#unknown-pods) in them. Default false.
+	// [unknown addresses](security.md#unknown-pods) in them. Default false.
 	ExclusivePodCIDRs bool `json:"exclusivePodCIDRs,omitempty"`
 	// Leaves the traffic between clusters to Cilium's ClusterMesh until it is
 	// [taken over](migrate-mesh.md). It needs routeByAddress and Kubernetes,
 	// and costs a few map lookups per packet. Default false.
 	Standby bool `json:"standby,omitempty"`
 	// CIDRs outside the pod network whose addresses may be
-	// [backends for peers](external-backends.md). Whoever can create a Service can
+	// [backends for peers](share.md#external-backends). Whoever can create a Service can
 	// then offer any port in them. Default: none.
 	ExternalBackendCIDRs []netip.Prefix `json:"externalBackendCIDRs,omitempty"`
 	// Up to 16 labels of this cluster, such as {area: eu}, for the annotations

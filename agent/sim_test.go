@@ -18,7 +18,7 @@ import (
 )
 
 // The simulation runs the agent's control plane in fake time: three clusters of one or two nodes,
-// with the real parts down to the tables. docs/develop/simulation.md says how to use it.
+// with the real parts down to the tables. docs/develop/gossip.md#control-plane-simulation says how to use it.
 
 var (
 	simHistory = flag.String("sim.history", "", "play only the history in this file, with the agents' logs")

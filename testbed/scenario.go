@@ -11,7 +11,7 @@ import (
 )
 
 // Scenario is a sequence of actions on a test-bed and their expected results.
-// Its file has one step per line; see docs/develop/scenarios.md.
+// Its file has one step per line; see docs/develop/testing.md#scenarios.
 type Scenario struct {
 	// Name of the file, for messages.
 	Name  string

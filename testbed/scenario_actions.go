@@ -23,7 +23,7 @@ type action struct {
 	do func(ctx context.Context, r *scenarioRun, begun func(time.Time)) error
 }
 
-// actions lists the language's actions; see docs/develop/scenarios.md.
+// actions lists the language's actions; see docs/develop/testing.md#scenarios.
 var actions = []phrase[action]{
 	{"traffic RATE from every cluster", makeTraffic},
 	{"traffic RATE from CLUSTER", makeTraffic},

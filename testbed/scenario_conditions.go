@@ -22,7 +22,7 @@ type condition struct {
 	problem func(*snapshot) string
 }
 
-// conditions lists the language's conditions; see docs/develop/scenarios.md.
+// conditions lists the language's conditions; see docs/develop/testing.md#scenarios.
 var conditions = []phrase[condition]{
 	{"N backends in every kernel [of PLACE]", makeCount},
 	{"every backend [of PLACE] in every kernel [of PLACE]", makeEvery},

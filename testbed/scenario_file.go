@@ -20,7 +20,7 @@ type ScenarioOptions struct {
 	// Transit and Distance are as in [Setup].
 	Transit  bool
 	Distance Distance
-	// File is the path of the scenario; see docs/develop/scenarios.md.
+	// File is the path of the scenario; see docs/develop/testing.md#scenarios.
 	File string
 	// Dir is the test-bed's directory. The default is [ScenarioDir].
 	Dir string

@@ -154,7 +154,7 @@ func parsePhrase[T any](phrases []phrase[T], words []string, s *Setup) (result T
 	}
 	text := strings.Join(words, " ")
 	if len(alike) == 0 {
-		return result, fmt.Errorf("unknown step %q: no step begins with %q; see docs/develop/scenarios.md for all steps", text, words[0])
+		return result, fmt.Errorf("unknown step %q: no step begins with %q; see docs/develop/testing.md#scenarios for all steps", text, words[0])
 	}
 	return result, fmt.Errorf("unknown step %q; expected: %s", text, strings.Join(alike, ", or: "))
 }

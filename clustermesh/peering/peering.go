@@ -1,7 +1,7 @@
 // Package peering runs the operations between clusters: connect and disconnect, merges
 // of meshes, path changes, and the rotation of keys and certificates. It serves the other
 // side of each on the peering port. Start with [Service.Connect], which follows
-// docs/develop/walks/connection.md.
+// docs/develop/peering.md#connecting-clusters.
 //
 // A [Service] has one of three roles (role.go). With shared credentials, every
 // agent has the CA key and does all the work itself. With node credentials, only

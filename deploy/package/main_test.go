@@ -71,7 +71,7 @@ func TestPackages(t *testing.T) {
 // unit that can be enabled. TestMachine runs them in a VM.
 func checkManual(t *testing.T, deb, root string) {
 	t.Helper()
-	page, err := os.ReadFile("../../docs/use/install-manual.md")
+	page, err := os.ReadFile("../../docs/use/hosts.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,4 +1,4 @@
-# Only east's orders may reach the VM's database. See docs/use/install-nodes.md.
+# Only east's orders may reach the VM's database. See docs/use/hosts.md.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata: {name: db, namespace: shop}

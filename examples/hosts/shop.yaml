@@ -1,5 +1,5 @@
 # A web server for a VM to call, and two clients of the VM's PostgreSQL. See
-# docs/use/install-nodes.md.
+# docs/use/hosts.md.
 apiVersion: v1
 kind: Namespace
 metadata: {name: shop}

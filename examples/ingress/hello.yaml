@@ -1,5 +1,5 @@
 # A server that responds with its pod's name, and the two ways in which Traefik
-# can reach it in every cluster. See docs/guide/traefik.md.
+# can reach it in every cluster. See docs/use/examples.md#failover-behind-traefik.
 apiVersion: v1
 kind: Namespace
 metadata: {name: hello}

@@ -1,5 +1,5 @@
 # Traefik as an ingress controller, reachable only inside the cluster.
-# See docs/guide/traefik.md.
+# See docs/use/examples.md#failover-behind-traefik.
 apiVersion: v1
 kind: Namespace
 metadata: {name: example-traefik}

@@ -1,5 +1,5 @@
 # A server that responds with its cluster's name, and two clients.
-# See docs/guide/share.md.
+# See docs/use/share.md.
 apiVersion: v1
 kind: Namespace
 metadata: {name: shop}

@@ -1,5 +1,5 @@
 # Sends a tenth of the connections to west.
-# See docs/guide/canary.md.
+# See docs/use/failover.md#split-traffic-by-weight.
 apiVersion: v1
 kind: Service
 metadata:

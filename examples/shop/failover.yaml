@@ -1,5 +1,5 @@
 # Uses other clusters only while this one has no ready backend.
-# See docs/guide/failover.md.
+# See docs/use/failover.md#set-up-failover.
 apiVersion: v1
 kind: Service
 metadata:

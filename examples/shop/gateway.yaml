@@ -1,4 +1,4 @@
-# Serves cart at https://shop.example.com. See docs/guide/gateway.md.
+# Serves cart at https://shop.example.com. See docs/use/gateway.md#serve-https.
 apiVersion: gateway.networking.k8s.io/v1
 kind: Gateway
 metadata: {name: edge, namespace: shop}

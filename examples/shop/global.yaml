@@ -1,5 +1,5 @@
 # Balances connections over the backends of all clusters.
-# See docs/guide/share.md.
+# See docs/use/share.md.
 apiVersion: v1
 kind: Service
 metadata:

@@ -1,5 +1,5 @@
 # Balances each request, and checks the backends' health.
-# See docs/guide/l7.md.
+# See docs/use/l7.md.
 apiVersion: v1
 kind: Service
 metadata:

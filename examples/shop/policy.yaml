@@ -1,4 +1,4 @@
-# Closes the namespace shop, in audit mode. See docs/guide/default-deny.md.
+# Closes the namespace shop, in audit mode. See docs/use/default-deny.md.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

@@ -1,5 +1,5 @@
 # Gives pods a name and a cluster IP for a server on a VM.
-# See docs/guide/vm.md.
+# See docs/use/hosts.md#add-a-vm.
 apiVersion: v1
 kind: Service
 metadata:

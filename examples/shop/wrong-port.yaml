@@ -1,5 +1,5 @@
 # A mistake to diagnose: the pods listen on port 8080.
-# See docs/guide/diagnose.md.
+# See docs/use/troubleshooting.md#diagnose-a-failure.
 apiVersion: v1
 kind: Service
 metadata:

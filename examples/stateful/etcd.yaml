@@ -1,5 +1,5 @@
 # An etcd cluster with mTLS: two members in east and one in west. Scale east to
-# two replicas. See docs/guide/stateful.md.
+# two replicas. See docs/use/examples.md#stateful-systems.
 apiVersion: v1
 kind: Service
 metadata: {name: etcd, namespace: data}

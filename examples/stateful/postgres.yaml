@@ -1,5 +1,5 @@
 # A PostgreSQL primary in east and a standby in west, which authenticate each
-# other with their SVIDs. See docs/guide/stateful.md.
+# other with their SVIDs. See docs/use/examples.md#stateful-systems.
 #
 # The Service and its export come first, so that the first SVID has their names.
 apiVersion: v1

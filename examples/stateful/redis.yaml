@@ -1,4 +1,4 @@
-# Two Redis Cluster nodes in each cluster. See docs/guide/stateful.md.
+# Two Redis Cluster nodes in each cluster. See docs/use/examples.md#stateful-systems.
 apiVersion: v1
 kind: Service
 metadata: {name: redis, namespace: data}

@@ -17,7 +17,7 @@ var gatewayGroups = []Group{
 	{ID: "pool", On: exposed, Rows: []Row{
 		{Names: "causeway.io/load-balancer-ips lbipam.cilium.io/ips io.cilium/lb-ipam-ips",
 			Values: "IPs, separated by commas",
-			Meaning: "The addresses that a Service requests from the [pool](load-balancer-ips.md). The first of " +
+			Meaning: "The addresses that a Service requests from the [pool](load-balancers.md#address-pool). The first of " +
 				"these annotations applies"},
 		{Names: "metallb.io/loadBalancerIPs metallb.universe.tf/loadBalancerIPs"},
 	}},
@@ -48,13 +48,13 @@ var gatewayGroups = []Group{
 				"`spec.tls`, and not the bare IP. A rule without a host still stands for all hosts"},
 		{Names: "causeway.io/auth-url-verify",
 			Values:  "`true` (default, except for a Service), `false` (as in ingress-nginx)",
-			Meaning: "Verifies the certificate of an `https` [`auth-url`](ingress-nginx.md#external-authentication)"},
+			Meaning: "Verifies the certificate of an `https` [`auth-url`](ingress.md#external-authentication)"},
 		{Names: "causeway.io/underscores-in-headers", Values: "`true`, `false`",
 			Meaning: "Forwards [headers](ingress.md#request-headers) with names such as `api_key`"},
 	}},
 	{ID: "other", On: ingresses, Rows: []Row{
 		{Names: "causeway.io/auth-url-ca-secret", Restricts: true, Values: "A Secret",
-			Meaning: "The CA of an Ingress's [`auth-url`](ingress-nginx.md#external-authentication)"},
+			Meaning: "The CA of an Ingress's [`auth-url`](ingress.md#external-authentication)"},
 	}},
 	{ID: "other", On: []string{"IngressClass"}, Rows: []Row{
 		{Names: "causeway.io/default-certificate", Values: "A Secret",

@@ -13,7 +13,7 @@ var nginxGroups = []Group{
 		{Names: "ssl-redirect force-ssl-redirect",
 			Meaning: "`force-ssl-redirect` also redirects hosts without `spec.tls`"},
 		{Names: "ssl-passthrough",
-			Meaning: "Same as Cilium's [`tls-passthrough`](ingress.md#cilium-annotations)"},
+			Meaning: "Same as Cilium's [`tls-passthrough`](annotations.md#ciliums-ingress-annotations)"},
 		{Names: "permanent-redirect permanent-redirect-code temporal-redirect temporal-redirect-code",
 			Meaning: "The URL may use `$scheme`, `$host`, `$1` to `$9`, or `$request_uri` as its whole path. With " +
 				"`relative-redirects`, it may be a fixed path"},
@@ -35,7 +35,7 @@ var nginxGroups = []Group{
 				"requests in progress. The default burst multiplier is 5"},
 		{Names: "limit-connections"},
 		{Names: "auth-type", Restricts: true,
-			Meaning: "See [Basic authentication](ingress-nginx.md#basic-authentication)"},
+			Meaning: "See [Basic authentication](ingress.md#passwords-and-client-certificates)"},
 		{Names: "auth-secret auth-secret-type auth-realm"},
 		{Names: "satisfy",
 			Meaning: "With `any`, an allow list exempts nobody: all clients must authenticate, and an Event says so"},
@@ -45,7 +45,7 @@ var nginxGroups = []Group{
 				"any number of labels"},
 	}},
 	{ID: "nginx-headers", On: ingresses, Prefix: nginx, Rows: []Row{
-		{Names: "configuration-snippet", Meaning: "See [Snippets](ingress-nginx.md#snippets)"},
+		{Names: "configuration-snippet", Meaning: "See [Snippets](ingress.md#snippets)"},
 		{Names: "server-snippet", Restricts: true},
 		{Names: "custom-headers",
 			Meaning: "A ConfigMap of response headers: at most 16 KiB, with values of one line. No list of allowed " +
@@ -72,7 +72,7 @@ var nginxGroups = []Group{
 			Meaning: "`off`, or 1 try, turns retries off. Otherwise the [Service's " +
 				"retries](l7.md#retries-and-timeouts) apply"},
 		{Names: "load-balance",
-			Meaning: "`round_robin`, or `ewma`, which becomes [`least_latency`](least-latency.md)"},
+			Meaning: "`round_robin`, or `ewma`, which becomes [`least_latency`](l7.md#balancing-by-latency)"},
 		{Names: "upstream-hash-by",
 			Meaning: "Any combination of `$remote_addr`, `$binary_remote_addr`, `$request_uri`, `$host`, " +
 				"`$http_NAME`, `$cookie_NAME` and `$arg_NAME`"},
@@ -112,7 +112,7 @@ var nginxGroups = []Group{
 	}},
 	{ID: "nginx-auth", On: ingresses, Prefix: nginx, Rows: []Row{
 		{Names: "auth-url", Restricts: true,
-			Meaning: "The URL may use [variables](authentication.md#variables) in its path and query"},
+			Meaning: "The URL may use [variables](route-policy.md#variables) in its path and query"},
 		{Names: "auth-method"},
 		{Names: "auth-signin auth-signin-redirect-param",
 			Meaning: "Where a client is redirected instead of getting 401"},

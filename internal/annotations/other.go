@@ -7,12 +7,12 @@ var policies = []string{
 var otherGroups = []Group{
 	{ID: "policy", On: policies, Rows: []Row{
 		{Names: "causeway.io/audit", Values: "`\"true\"`, `\"false\"` (default)",
-			Meaning: "Count denials [without enforcing them](../guide/default-deny.md)"},
+			Meaning: "Count denials [without enforcing them](default-deny.md)"},
 		{Names: "causeway.io/share", Values: "Cluster names, separated by commas, or `*`",
 			Meaning: "[Share the policy](policy.md#shared-policies) with those peers"},
 		{Names: "causeway.io/tls-inspection",
 			Values:  "`\"true\"`, `all`, `\"false\"` (default)",
-			Meaning: "Issue certificates for [TLS inspection](tls-inspection.md)"},
+			Meaning: "Issue certificates for [TLS inspection](policy.md#tls-inspection)"},
 		{Names: "causeway.io/fqdn-gateways", Values: "`\"true\"`, `\"false\"` (default)",
 			Meaning: "`toFQDNs` rules also allow their names [at Gateways](policy.md#gateways-by-name)"},
 	}},
@@ -22,21 +22,21 @@ var otherGroups = []Group{
 			Meaning: "With `\"false\"`, a Namespace is [local](share.md#local-namespaces)"},
 		{Names: "causeway.io/boot-namespaces", Values: "Namespaces, separated by commas",
 			Meaning: "On the Namespace `kube-system`: their pods [start without " +
-				"etcd](new-nodes.md#pods-without-etcd)"},
+				"etcd](cni.md#pods-without-etcd)"},
 		{Names: "causeway.io/export-services", Values: "`*`, or a label selector",
-			Meaning: "On a Namespace: [export its Services](mcs.md#exporting-a-namespace)"},
+			Meaning: "On a Namespace: [export its Services](share.md#exporting-a-namespace)"},
 	}},
 	{ID: "other", On: []string{"Service"}, Rows: []Row{
 		{Names: "causeway.io/external-host", Values: "A DNS name",
-			Meaning: "A Service's backends are [that name's addresses](external-backends.md#by-dns-name)"},
+			Meaning: "A Service's backends are [that name's addresses](share.md#by-dns-name)"},
 	}},
 	{ID: "other", On: []string{"Pod"}, Rows: []Row{
 		{Names: "causeway.io/sidecar", Values: "`\"true\"`, `\"false\"` (detected by default)",
-			Meaning: "Whether a Pod has a [sidecar proxy](sandboxes.md#sidecars)"},
+			Meaning: "Whether a Pod has a [sidecar proxy](services.md#sidecars)"},
 	}},
 	{ID: "other", On: []string{"Secret"}, Rows: []Row{
 		{Names: "causeway.io/rotate", Values: "Any",
-			Meaning: "A new value on a CA's Secret [rotates the CA](certificate-authorities.md)"},
+			Meaning: "A new value on a CA's Secret [rotates the CA](workload-identity.md#certificate-authorities)"},
 	}},
 	{ID: "managed", Managed: true, Rows: []Row{
 		{Names: "causeway.io/generated-for causeway.io/generated-digest",

@@ -20,7 +20,7 @@ var serviceGroups = []Group{
 			Meaning: "Which clusters to prefer while they have backends. `nearest` goes [by RTT](failover.md#cluster-selection)"},
 		{Names: "service.cilium.io/global-sync-endpoint-slices", Choices: boolean,
 			Values: "`\"true\"` (default if headless), `\"false\"` (default)",
-			Meaning: "On Kubernetes, [mirror remote endpoints](ingress-controllers.md#mirrored-endpointslices) into " +
+			Meaning: "On Kubernetes, [mirror remote endpoints](examples.md#mirrored-endpointslices) into " +
 				"EndpointSlices for DNS and other consumers. " +
 				"`\"true\"` requires `global: \"true\"`"},
 		{Names: "causeway.io/dead-backend-timeout", Values: "1s to 1h, 0s for none (10s)",
@@ -47,9 +47,9 @@ var serviceGroups = []Group{
 	}},
 	{ID: "fleet", On: []string{"Service", "ServiceExport"}, Use: Published, Rows: []Row{
 		{Names: "causeway.io/prefer", Values: "Label keys, such as `\"cluster,region\"`",
-			Meaning: "[Prefer the clusters](fleets.md#preferences) that share these labels with the client's, in order"},
+			Meaning: "[Prefer the clusters](failover.md#preferences) that share these labels with the client's, in order"},
 		{Names: "causeway.io/only-clusters", Restricts: true, Values: "A selector, such as `\"area=eu\"`",
-			Meaning: "A [boundary](fleets.md#boundaries): never use backends in other clusters, even if none is left"},
+			Meaning: "A [boundary](failover.md#boundaries): never use backends in other clusters, even if none is left"},
 	}},
 	{ID: "maglev", On: services, Use: Published, Rows: []Row{
 		{Names: "service.cilium.io/lb-algorithm", Choices: []string{"random", "maglev"},
@@ -64,7 +64,7 @@ var serviceGroups = []Group{
 				"too"},
 		{Names: "service.cilium.io/lb-l7-algorithm",
 			Choices: []string{"round_robin", "least_request", "least_latency", "random"},
-			Values:  "`round_robin` (default), `least_request`, [`least_latency`](least-latency.md), `random`",
+			Values:  "`round_robin` (default), `least_request`, [`least_latency`](l7.md#balancing-by-latency), `random`",
 			Meaning: "Load balancing algorithm"},
 		{Names: "causeway.io/l7-hash", Values: "`header:NAME`, `cookie:NAME`",
 			Meaning: "Send requests with the same value to the same backend. Excludes `lb-l7-algorithm`"},

@@ -84,7 +84,7 @@ var All = []Port{
 		Purpose: "The [node API](security.md#node-api), on the controller's " +
 			"nodes or, without Kubernetes, in `clustermesh kvstore --node-credentials`"},
 	{Number: Holder, Protocols: tcp, Flag: "holder-port", From: cluster,
-		Purpose: "The [CA holder](join.md#the-ca-holder), on the same hosts. " +
+		Purpose: "The [CA holder](operate.md#the-ca-holder), on the same hosts. " +
 			"With per-node credentials, agents forward the peering API to it"},
 
 	{Number: Transit, Protocols: both, Flag: "transit-port", From: "transit peers",
@@ -96,15 +96,15 @@ var All = []Port{
 	{Number: Healthz, Protocols: tcp, Flag: "healthz-port", From: "load balancers",
 		Purpose: "[Health checks](services.md) on Kubernetes"},
 	{Number: Hubble, Protocols: tcp, Flag: "hubble-port", From: "Hubble's clients",
-		Purpose: "[Hubble's API](hubble.md#access), if enabled"},
+		Purpose: "[Hubble's API](flows.md#hubble-listeners), if enabled"},
 	{Number: XDS, Protocols: tcp, From: "xDS clients",
 		Purpose: "The usual port for `xds.listen`, which is off by default"},
 	{Number: UIAgent, Protocols: tcp, Flag: "ui-agent-port", From: "the UI's pod",
-		Purpose: "The agents' API for the [shared UI](shared-ui.md)"},
+		Purpose: "The agents' API for the [shared UI](flows.md#shared-ui)"},
 	{Number: OIDC, Protocols: tcp, Flag: "oidc-port", From: "clients of the Service `causeway-oidc`",
-		Purpose: "[OIDC discovery](workload-jwt.md#oidc-discovery) on the controller's nodes, with `--jwt-issuer`"},
+		Purpose: "[OIDC discovery](workload-identity.md#oidc-discovery) on the controller's nodes, with `--jwt-issuer`"},
 	{Number: GlobalDNS, Protocols: both, Flag: "global-dns-port", From: "the Service `causeway-global-dns`",
-		Purpose: "[Global DNS](global-dns.md)"},
+		Purpose: "[Global DNS](load-balancers.md#global-dns)"},
 
 	{Number: WorkloadAPI, Protocols: tcp, Flag: "workload-api-port", From: "the node's pods",
 		Purpose: "[Workload identity](workload-identity.md), except in chained mode"},
@@ -116,7 +116,7 @@ var All = []Port{
 		Purpose: "Forwarding to transit peers"},
 	{Number: Echo, Protocols: udp, From: "inside the tunnel",
 		Purpose: "Path probes, which BPF programs answer. " +
-			"[Native routing](native-routing.md) also probes it between pod CIDRs, over UDP and TCP"},
+			"[Native routing](cni.md#native-routing) also probes it between pod CIDRs, over UDP and TCP"},
 }
 
 // Lookup returns the description of a default port, or the zero Port.

@@ -20,7 +20,7 @@ var (
 
 // Helm accepts the manual's command, and each of its values reaches an object.
 func TestHelmInstallOfTheManual(t *testing.T) {
-	page, err := os.ReadFile("../../docs/use/install-kubernetes.md")
+	page, err := os.ReadFile("../../docs/use/install.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -93,7 +93,7 @@ func (w *Writer) CreateExport(of *corev1.Service) {
 			return nil
 		case apierrors.IsNotFound(err):
 			w.Warn(of, "NotExported", "Its Namespace has "+AnnotationExportServices+", but the ServiceExport CRD "+
-				"is not installed: see docs/use/mcs.md")
+				"is not installed: see docs/use/share.md#serviceexports")
 		case rejected(err), apierrors.IsForbidden(err):
 			w.Warn(of, "NotExported", fmt.Sprintf("Cannot create its ServiceExport: %v", err))
 		}

@@ -134,7 +134,7 @@ func (c *Cluster) create(ctx context.Context, groupVersion, resource string, obj
 
 func explain(action string, err error) error {
 	if apierrors.IsForbidden(err) {
-		return fmt.Errorf("%s: %w; docs/use/connectivity.md lists what RBAC and admission policies must allow",
+		return fmt.Errorf("%s: %w; docs/use/troubleshooting.md#connectivity-test lists what RBAC and admission policies must allow",
 			action, err)
 	}
 	return fmt.Errorf("%s: %w", action, err)

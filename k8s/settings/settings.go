@@ -14,7 +14,7 @@ import (
 
 // Policy has the policy mode, which should be the same on all nodes.
 type Policy struct {
-	// The [policy mode](policy-modes.md): default, always to isolate pods without a
+	// The [policy mode](default-deny.md#policy-modes): default, always to isolate pods without a
 	// policy too, or never to ignore policies. If unset, it is default, or Cilium's
 	// mode alongside Cilium.
 	//
@@ -63,7 +63,7 @@ type Masquerade struct {
 // LoadBalancer configures node ports, load balancer IPs and external IPs.
 type LoadBalancer struct {
 	// How a backend is selected for external clients, unless a Service's annotation
-	// says otherwise: random or [maglev](annotations.md#maglev). Default random.
+	// says otherwise: random or [maglev](services.md#maglev). Default random.
 	//
 	// --lb-algorithm: `ALGORITHM` that selects external clients' backends, unless a Service has its own:
 	//   random or maglev

@@ -102,7 +102,7 @@ func (m *mirror) desired(read statedb.ReadTxn, view lb.ServiceView, of mirrorOwn
 		m.ownNames[of.name] = withoutOwnNames(endpoints, own, m.ownNames[of.name])
 		if limit != "" {
 			m.source.Event(of.name, EventWarning, reasonSelectionLimited, limit+
-				": send ingress traffic to the cluster IP instead (see docs/use/ingress-controllers.md)")
+				": send ingress traffic to the cluster IP instead (see docs/use/examples.md#other-ingress-controllers)")
 		}
 	}
 	// kube-proxy ignores slices with the headless label, and only that one in all its versions.

@@ -7,7 +7,7 @@
 // holders return.
 //
 // Call Restore with the saved copy, and then Run. Config.Changed applies and saves each
-// new copy. docs/develop/saved-state.md has the rules, and formats.md the keys.
+// new copy. docs/develop/formats.md#saved-state has the rules, and formats.md the keys.
 package durable
 
 import (

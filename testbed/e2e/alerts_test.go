@@ -226,7 +226,7 @@ func TestAlerts(t *testing.T) {
 			raised[a] = true
 		}
 	}
-	page, err := os.ReadFile("../../docs/use/alerts.md")
+	page, err := os.ReadFile("../../docs/use/monitoring.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -235,7 +235,7 @@ func TestAlerts(t *testing.T) {
 			t.Errorf("nothing here has raised %s", rule[1])
 		}
 		if !strings.Contains(string(page), "| `"+rule[1]+"` |") {
-			t.Errorf("docs/use/alerts.md does not explain %s", rule[1])
+			t.Errorf("docs/use/monitoring.md#alerts does not explain %s", rule[1])
 		}
 	}
 }

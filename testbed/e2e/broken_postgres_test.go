@@ -8,7 +8,7 @@ import (
 	"causeway/testbed"
 )
 
-// TestPostgreSQLLeavesAClusterThatRefuses has the Service of docs/guide/failover.md. The pods
+// TestPostgreSQLLeavesAClusterThatRefuses has the Service of docs/use/failover.md#set-up-failover. The pods
 // stay ready, because their probe is not PostgreSQL's port.
 func TestPostgreSQLLeavesAClusterThatRefuses(t *testing.T) {
 	testenv.Release(t, testenv.L7)

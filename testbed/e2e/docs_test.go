@@ -25,7 +25,7 @@ func TestDocsMatchReleaseTests(t *testing.T) {
 		commands := strings.Join(slices.Concat(plain, kubernetes), "\n") + "\n"
 		for _, o := range slices.Concat(testbedPageOutcomes, kubernetesTestbedPageOutcomes) {
 			if !strings.Contains(commands, o.command+"\n") {
-				t.Errorf("no command of docs/use/testbed.md ends with %q", o.command)
+				t.Errorf("no command of docs/develop/testbed.md ends with %q", o.command)
 			}
 		}
 	})

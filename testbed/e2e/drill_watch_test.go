@@ -19,7 +19,7 @@ import (
 // rebuildSteps returns the commands of each code block in a section of the manual.
 func rebuildSteps(t *testing.T, heading string, want int) (steps [][]string) {
 	t.Helper()
-	_, section, _ := strings.Cut(readPage(t, "../../docs/use/rebuild.md"), "\n## "+heading+"\n")
+	_, section, _ := strings.Cut(readPage(t, "../../docs/use/backup.md"), "\n## "+heading+"\n")
 	section, _, _ = strings.Cut(section, "\n## ")
 	for _, block := range codeBlock.FindAllStringSubmatch(section, -1) {
 		steps = append(steps, strings.Split(strings.TrimSpace(block[2]), "\n    "))

@@ -219,7 +219,7 @@ func (v *vaultServer) write(path string, fields vaultFields) (reply vaultReply) 
 	return reply
 }
 
-// allowController follows docs/use/certificate-authorities.md.
+// allowController follows docs/use/workload-identity.md#certificate-authorities.
 func (v *vaultServer) allowController() {
 	v.kubectl("create", "serviceaccount", "vault")
 	v.kubectl("create", "clusterrolebinding", "vault", "--clusterrole=system:auth-delegator", "--serviceaccount=default:vault")

@@ -81,7 +81,9 @@ func TestKubernetesBootsFromEmptyNodes(t *testing.T) {
 	}
 	own := func(args ...string) { k.kubectl(append([]string{"-n", install.DefaultNamespace}, args...)...) }
 	status := func(node string) func() (string, error) {
-		return func() (string, error) { return k.clustermesh("status", "--verbose", "--context", "east", "--node", node) }
+		return func() (string, error) {
+			return k.clustermesh("status", "--verbose", "--context", "east", "--node", node)
+		}
 	}
 	podOn := func(app, node string) (name string) {
 		k.within(bootWait, app+" on "+node, func() string {

@@ -24,7 +24,7 @@ func (k *kube) addServerBlocks(cluster string, n int) {
 		return k.kubectl(append([]string{"--context", cluster, "-n", "kube-system"}, args...)...)
 	}
 	ip := k.kubectl("--context", cluster, "-n", "causeway-system", "get", "service", "causeway-dns", "-o", "jsonpath={.spec.clusterIP}")
-	block := strings.Join(clustersetBlock.FindAllString(readPage(k.T, "../../docs/use/mcs.md"), n), "")
+	block := strings.Join(clustersetBlock.FindAllString(readPage(k.T, "../../docs/use/share.md"), n), "")
 	corefile := strings.NewReplacer("multicluster clusterset.local", "", " clusterset.local", "").Replace(system("get", "configmap", "coredns", "-o", "jsonpath={.data.Corefile}"))
 	patch, err := json.Marshal(map[string]any{"data": map[string]string{"Corefile": corefile + "\n" + strings.ReplaceAll(block, "10.96.0.53", ip)}})
 	if err != nil || block == "" {

@@ -14,7 +14,7 @@ import (
 )
 
 // The installed controller has the permissions that
-// docs/use/spiffe-federation.md needs.
+// docs/use/workload-identity.md#federation needs.
 func TestKubernetesSPIFFEFederation(t *testing.T) {
 	testenv.Release(t, testenv.Install)
 	parallel(t)

@@ -54,7 +54,7 @@ var gitopsValues = map[string]string{
 	"west": "ports: {wireguard: [51881, 51882], gossip: 8956, peering: 8958, etcdClient: 8961, etcdPeer: 8962, etcdHealth: 8963, nodeAPI: 8966, holder: 8968, healthz: 8256}",
 }
 
-// Two clusters go from bare to connected as docs/use/gitops.md describes, with
+// Two clusters go from bare to connected as docs/use/install.md#gitops describes, with
 // rendered manifests and kubectl apply only.
 func TestKubernetesGitOps(t *testing.T) {
 	testenv.Release(t, testenv.Install)

@@ -88,7 +88,7 @@ func TestKubernetesHelmOnCalico(t *testing.T) {
 	}
 }
 
-// Each Helm takes over an installation of the CLI, as docs/use/gitops.md
+// Each Helm takes over an installation of the CLI, as docs/use/install.md#gitops
 // describes, and then changes it.
 func TestKubernetesHandoverToHelm(t *testing.T) {
 	testenv.Release(t, testenv.Install)

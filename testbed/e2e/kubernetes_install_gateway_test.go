@@ -52,7 +52,7 @@ spec:
 `
 
 // A cluster without a network or Gateway API gets a gateway, loses it and gets it
-// back, as docs/use/install-kubernetes.md describes.
+// back, as docs/use/install.md describes.
 func testInstalledGateway(t *testing.T, k *kube) {
 	const gatewayIP, plainIP = "198.19.1.10", "198.19.1.11"
 	serves := func(ip string, want bool) {

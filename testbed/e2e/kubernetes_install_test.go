@@ -72,7 +72,7 @@ spec:
   ports: [{port: 80, targetPort: 8080}]
 `
 
-// Follows docs/use/install-kubernetes.md in clusters without a CNI plugin.
+// Follows docs/use/install.md in clusters without a CNI plugin.
 func TestKubernetesInstall(t *testing.T) {
 	testenv.Release(t, testenv.Install)
 	parallel(t)

@@ -252,7 +252,7 @@ func mirrorWithoutControlPlane(m *kubeMesh) {
 		})
 	}
 	// The pod will move while etcd is down. In another zone, it would wait for a new
-	// identity: see "Pods without etcd" in docs/use/new-nodes.md.
+	// identity: see "Pods without etcd" in docs/use/cni.md#new-nodes.
 	m.kubectl("--context", "east", "label", "nodes", "--all", "--overwrite", "topology.kubernetes.io/zone=near")
 	m.apply("east", mirroredExport)
 	waitImport()

@@ -139,7 +139,7 @@ func TestKubernetesUpgradeAndRollback(t *testing.T) {
 }
 
 // rebuildEast replaces east with an empty cluster of this version, and restores a
-// backup as docs/guide/backup.md says.
+// backup as docs/use/backup.md says.
 func (m *rollingMesh) rebuildEast(backup string) {
 	if err := m.bed.Kill(m.Context(), testbed.Victim{Kind: "cluster", Cluster: "east"}); err != nil {
 		m.Fatal(err)

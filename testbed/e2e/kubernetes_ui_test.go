@@ -259,7 +259,7 @@ func checkUIOfReader(t *testing.T, kubeconfig string) {
 	})
 }
 
-// It signs in as docs/use/shared-ui.md says: through a port-forward, with a token as the password.
+// It signs in as docs/use/flows.md#shared-ui says: through a port-forward, with a token as the password.
 func checkSharedUIOfATeam(t *testing.T, k *kube) {
 	address := k.listening([]string{
 		filepath.Join(k.bed.BinDir(), "kubectl"), "--context", "east", "-n", "causeway-system",

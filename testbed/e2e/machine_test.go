@@ -256,7 +256,7 @@ func (m *machine) byCLI(node testbed.NodeState, config machineConfig, before []s
 	m.step("Causeway is uninstalled")
 }
 
-// byPackage has the machine join a cluster without Kubernetes, as docs/use/install-manual.md says.
+// byPackage has the machine join a cluster without Kubernetes, as docs/use/hosts.md#manual-setup says.
 func (m *machine) byPackage(t *testing.T, node testbed.NodeState) {
 	m = m.in(t)
 	west := mustState(t, m.bed).Clusters[1]
@@ -302,7 +302,7 @@ systemctl enable --now causeway-agent`)
 	}
 }
 
-// isDocumented reports whether docs/use/install-kubernetes.md lists a leftover.
+// isDocumented reports whether docs/use/install.md lists a leftover.
 func isDocumented(trace string) bool {
 	setting, _, _ := strings.Cut(trace, " = ")
 	return strings.HasSuffix(setting, ".accept_ra") || setting == "net.ipv4.conf.all.send_redirects" ||

@@ -201,7 +201,7 @@ func TestNativeRoutingKeepsConnections(t *testing.T) {
 	p.wantOpen("the path has failed", time.Second, open...)
 }
 
-// wantOnlyDiscoveryLoss checks the loss that docs/use/encryption.md states for a path
+// wantOnlyDiscoveryLoss checks the loss that docs/use/security.md#encryption states for a path
 // whose MTU has dropped: the first full-size datagram in each direction.
 func (p *nativePair) wantOnlyDiscoveryLoss(path markedPath) {
 	p.Helper()

@@ -33,7 +33,7 @@ const (
 )
 
 // TestSoak runs many features together under churn, rotations and restarts; see
-// docs/develop/soak.md.
+// docs/develop/testing.md#soak-test.
 func TestSoak(t *testing.T) {
 	testenv.Release(t, testenv.Applications)
 	testenv.Tools(t, "setpriv", "psql", "redis-cli", "redis-server")

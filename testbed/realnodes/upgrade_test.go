@@ -157,7 +157,7 @@ func (in installation) rollBack(b bed) {
 	b.t.Log(b.run("workstation", "clustermesh", "rollback", "--context", in.Name))
 }
 
-// installWithOldCA follows docs/guide/backup.md.
+// installWithOldCA follows docs/use/backup.md.
 func (in installation) installWithOldCA(b bed, to build, backup string) {
 	pki := filepath.Join(b.t.TempDir(), "pki")
 	b.run("workstation", "clustermesh", "kvstore", "restore", backup, "--extract-ca", pki)

@@ -51,7 +51,7 @@ func (m *Manager) Handle(mux *http.ServeMux) {
 func (m *Manager) expose(ctx context.Context, wanted []api.HostService) error {
 	if m.cfg.Services.Kubernetes || m.cfg.Node.Chained {
 		return api.Conflict("service expose is for hosts without Kubernetes or another CNI plugin: " +
-			"here, list the server's IP in an EndpointSlice instead; see docs/use/external-backends.md")
+			"here, list the server's IP in an EndpointSlice instead; see docs/use/share.md#external-backends")
 	}
 	for !m.cfg.Synced() {
 		if !wait.Sleep(ctx, 50*time.Millisecond) {

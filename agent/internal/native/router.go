@@ -1,6 +1,6 @@
 // Package native decides which pod traffic within a cluster bypasses the tunnel. It
 // probes the path to each node, announces this node's pods to it, and grants the kernel
-// a short lease while both succeed; see docs/develop/native-routing.md.
+// a short lease while both succeed; see docs/develop/datapath.md#native-routing.
 //
 // It does no I/O except through [Kernel], takes the time as an input, and must not
 // depend on etcd.

@@ -1,7 +1,7 @@
 package statefile
 
 // kinds declares the files that are read with Load, by their paths in the state directory.
-// docs/develop/saved-state.md has these, and the keys and markers that other packages read.
+// docs/develop/formats.md#saved-state has these, and the keys and markers that other packages read.
 var kinds = map[string]kind{
 	// Decisions.
 	"policies.json":        {wait, "pods wait for the policies in etcd"},

@@ -36,7 +36,7 @@ func TestDamageFollowsTheRule(t *testing.T) {
 }
 
 func TestDocsHaveEachRule(t *testing.T) {
-	page, err := os.ReadFile("../../../docs/develop/saved-state.md")
+	page, err := os.ReadFile("../../../docs/develop/formats.md")
 	if err != nil {
 		t.Fatal(err)
 	}

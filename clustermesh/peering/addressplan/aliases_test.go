@@ -68,7 +68,7 @@ func TestChooseAliases(t *testing.T) {
 	}
 }
 
-// The figures of docs/use/same-ranges.md.
+// The figures of docs/use/networks.md#overlapping-cidrs.
 func TestHowManyPeersTheDefaultHolds(t *testing.T) {
 	for text, want := range map[string]int{k3s: 255, kubeadm: 48} {
 		plan := Plan{Self: withRanges("east", 1, text), Pool: DefaultPool}

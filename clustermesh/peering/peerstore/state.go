@@ -11,7 +11,7 @@ import (
 
 // The rules that keep a peer's record within its intent, without I/O. The record
 // repeats the decisions, because etcd's filter reads only that. See
-// docs/develop/intent.md.
+// docs/develop/peering.md#decisions-about-peers.
 
 // StoredIntent is the value of a key under IntentPrefix.
 type StoredIntent struct {

@@ -2,7 +2,7 @@
 // outlive them and the etcd users that they name.
 //
 // [Store.Decide] changes all three for one peer. A [Memory] is a process's own copy,
-// from which it restores what etcd has lost. See docs/develop/intent.md.
+// from which it restores what etcd has lost. See docs/develop/peering.md#decisions-about-peers.
 package peerstore
 
 import (

@@ -11,7 +11,7 @@ import (
 )
 
 // The state and rules of a path change, without I/O. Package peering takes its steps. See
-// docs/develop/walks/path.md.
+// docs/develop/peering.md#changing-a-path.
 
 // PathChange is an unfinished change of a peer's path. Until it is committed, the
 // record's own fields keep the old path. Each agent therefore returns to that path

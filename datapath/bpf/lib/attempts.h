@@ -3,7 +3,7 @@
  * A SYN that its backend refuses, or does not answer, moves to another backend. A socket
  * cannot change its peer, so the move is a connection of nat_pods.h, and the pod does not
  * notice it. attempt_syns.h records each SYN, attempt_replies.h judges what comes back, and
- * ../mover.c makes the move. docs/develop/walks/packet.md follows one. */
+ * ../mover.c makes the move. docs/develop/datapath.md#a-packet follows one. */
 #pragma once
 
 #include "conn_tuple.h"

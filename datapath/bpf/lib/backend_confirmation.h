@@ -3,7 +3,7 @@
  * The primary plugin carries no identity, so the client's node must know who has the address.
  * It relies on its own entries only while its agent vouches for them. Otherwise it parks a SYN or
  * datagram, and sends the headers through the tunnel. If the backend's node confirms the pod, the
- * packet then takes the plugin's path as usual. See docs/develop/netfilter.md. */
+ * packet then takes the plugin's path as usual. See docs/develop/datapath.md#coexisting-with-netfilter. */
 #pragma once
 
 #include "addresses.h"

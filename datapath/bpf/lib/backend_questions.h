@@ -3,7 +3,7 @@
  * If the answer of sender_questions.h says that the sender has such rules, the receiver asks its node
  * again, and names the backend; see policy_questions.h. Our own NAT asks with the client's packet.
  * Only netfilter knows its backends, so there the question is the datagram that held_netfilter.h has
- * turned around, or the backend's SYN-ACK. See docs/develop/netfilter.md. */
+ * turned around, or the backend's SYN-ACK. See docs/develop/datapath.md#coexisting-with-netfilter. */
 #pragma once
 
 #include "addresses.h"

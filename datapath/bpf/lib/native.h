@@ -3,7 +3,7 @@
  * Such a packet carries no identity, and the address map may lag. So agents announce
  * their pods' identities to each other, and a packet is sent natively only if its
  * receiver has acknowledged the identity that the VNI would have. The agents write all
- * of these maps; see docs/develop/native-routing.md. */
+ * of these maps; see docs/develop/datapath.md#native-routing. */
 #pragma once
 
 #include "endpoints.h"

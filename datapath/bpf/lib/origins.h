@@ -4,7 +4,7 @@
  * backend's replies too. On one node, a tag on each side's first packet names it regardless.
  * For the next node, intercept.c sends that packet through the tunnel, with its origin. The node
  * notes it and returns the packet, which then takes its usual way. So no address, path or
- * firewall differs for the connection itself. See docs/develop/netfilter.md. */
+ * firewall differs for the connection itself. See docs/develop/datapath.md#coexisting-with-netfilter. */
 #pragma once
 
 #include "addresses.h"

@@ -4,7 +4,7 @@
  * address, or from its own if that is not masqueraded. While a rule of the mesh denies pods, the receiver
  * sends such a SYN or datagram through the tunnel to the pod's node, which returns it with the sender; see
  * sent_packets.h. The packet then arrives on its link again, with a tag of origins.h. See
- * docs/develop/netfilter.md. */
+ * docs/develop/datapath.md#coexisting-with-netfilter. */
 #pragma once
 
 #include "addresses.h"

@@ -33,7 +33,7 @@ routeByAddress: ""
 # Detected, except in a VPC, where real pod IPs between clusters need the pods' subnets.
 podCIDRs: []
 
-# Allocation from podCIDRs, which must be set; see docs/use/node-cidrs.md.
+# Allocation from podCIDRs, which must be set; see docs/use/install.md#node-cidr-allocation.
 nodeCIDRs: {}
   # # Give each Node a subnet of the pod CIDRs, where Kubernetes does not.
   # allocate: false
@@ -84,14 +84,14 @@ createNamespace: false
 encryption: ""
 
 # tunnel (default), or hybrid for native routing where the network allows it, which needs
-# encryption inter-cluster or off; see docs/use/native-routing.md.
+# encryption inter-cluster or off; see docs/use/cni.md#native-routing.
 routing: ""
 
 # off (default), on, or auto to enable BIG TCP only while no path gets slower; see
-# docs/use/big-tcp.md.
+# docs/use/cni.md#big-tcp.
 bigTCP: ""
 
-# Enforcement of network policies; see docs/use/policy-modes.md.
+# Enforcement of network policies; see docs/use/default-deny.md#policy-modes.
 policy: {}
   # # default, always to isolate pods without a policy too, or never to ignore policies. If
   # # empty, it is default, or Cilium's mode alongside Cilium.
@@ -100,7 +100,7 @@ policy: {}
   # audit: false
 
 # IDs of the limitations that status should not report as degraded; see
-# docs/use/limitations.md.
+# docs/use/troubleshooting.md#acknowledging-a-limitation.
 acknowledge: []
 
 # SNAT to the node's address; see docs/use/cni.md.
@@ -127,7 +127,7 @@ standby: false
 aliasPodIPs: false
 
 # CIDRs in which manual EndpointSlices and host-network pods may be backends for peers; see
-# docs/use/external-backends.md.
+# docs/use/share.md#external-backends.
 externalBackendCIDRs: []
 
 # UDP port for VXLAN; install picks another if the CNI plugin uses this one.
@@ -252,7 +252,7 @@ loadBalancer: {}
   # # Names of L3 interfaces, such as tailscale0, that serve node ports too; cni mode only.
   # l3Interfaces: ...
 
-# One port for peers that cannot reach this cluster's nodes; see docs/use/nat.md.
+# One port for peers that cannot reach this cluster's nodes; see docs/use/networks.md#clusters-behind-nat.
 transit:
   # Type of the Service causeway-transit: LoadBalancer or NodePort. In Helm, empty means off.
   service: ""
@@ -264,7 +264,7 @@ transit:
   annotations: {}
   # HOST:PORT at which peers dial the transit port (default: the Service's addresses).
   addresses: []
-  # Relay between all transit peers that agree to it; see docs/use/hubs.md.
+  # Relay between all transit peers that agree to it; see docs/use/networks.md#hubs.
   hub: false
   # Dial peers' transit ports through the HTTP proxy at URL; empty stops that.
   proxy: ""
@@ -297,7 +297,7 @@ logLevel: "info"
 # Log the proxies' requests as JSON in the agents' container logs.
 accessLog: false
 
-# Prometheus metrics and alerts; see docs/use/alerts.md.
+# Prometheus metrics and alerts; see docs/use/monitoring.md#alerts.
 metrics:
   # Prometheus port on each node; 0 disables it.
   port: 7964
@@ -357,7 +357,7 @@ flows: {}
   #   # Do not export flows that match a filter.
   #   exclude: []
 
-# Hubble's API; see docs/use/hubble.md.
+# Hubble's API; see docs/use/flows.md#hubble-api.
 hubble: {}
   # # Add the Service hubble-relay, and a client certificate for Hubble UI.
   # service: false
@@ -376,7 +376,7 @@ tracing: {}
   # # Fraction of requests without a traceparent to trace, 0 to 1.
   # sampleRate: 0.01
 
-# See docs/use/workload-identity.md and docs/use/spiffe-federation.md.
+# See docs/use/workload-identity.md and docs/use/workload-identity.md#federation.
 workloadIdentity:
   # Give pods SPIFFE SVIDs; workloadIdentity.enabled=false stops that and deletes the workload
   # CA.
@@ -403,7 +403,7 @@ workloadIdentity:
   # URL of the CA that signs a short-lived workload CA: cert-manager:KIND/NAME or
   # vault://HOST:PORT/MOUNT?OPTIONS.
   caIssuer: ""
-  # JWT-SVIDs; see docs/use/workload-jwt.md.
+  # JWT-SVIDs; see docs/use/workload-identity.md#jwt-svids.
   jwt:
     # URL in the iss claim of JWT-SVIDs, at which you publish OIDC discovery.
     issuer: ""
@@ -412,13 +412,13 @@ workloadIdentity:
     # TCP port of OIDC discovery, with workloadIdentity.jwt.issuer (default 7975).
     port: 0
 
-# Lets the controller read the Secrets of policies; see docs/use/tls-inspection.md.
+# Lets the controller read the Secrets of policies; see docs/use/policy.md#tls-inspection.
 tlsInspection:
   # Let network policies use Secrets and inspect TLS; tlsInspection.enabled=false stops that
   # and deletes the root CA.
   enabled: false
 
-# The CA for TLS inspection; see docs/use/certificate-authorities.md.
+# The CA for TLS inspection; see docs/use/workload-identity.md#certificate-authorities.
 inspectionCA:
   # URL of the CA that signs a short-lived CA for TLS inspection, as for
   # workloadIdentity.caIssuer.
@@ -427,14 +427,14 @@ inspectionCA:
   # generated root.
   secret: ""
 
-# See docs/use/mcs.md.
+# See docs/use/share.md#serviceexports.
 clustersetDNS:
   # Run a DNS server for clusterset.local, to which cluster DNS can forward the zone.
   enabled: false
   # Cluster IP of that server (default: Kubernetes picks one).
   clusterIP: ""
 
-# Authoritative DNS for names that several clusters serve; see docs/use/global-dns.md.
+# Authoritative DNS for names that several clusters serve; see docs/use/load-balancers.md#global-dns.
 globalDNS:
   # Serve these DNS zones, such as global.example.com; empty disables global DNS.
   zones: []
@@ -461,7 +461,7 @@ globalDNS:
   # Do not check the zones' delegation.
   skipDelegationCheck: false
 
-# A web UI that teams share; see docs/use/shared-ui.md. Unless you allow a source, only
+# A web UI that teams share; see docs/use/flows.md#shared-ui. Unless you allow a source, only
 # kubectl port-forward reaches it.
 ui:
   # Run the shared web UI in the cluster; ui.enabled=false removes it.

@@ -90,7 +90,7 @@ func TestDependencyBudget(t *testing.T) {
 		mb += float64(info.Size()) / 1e6
 	}
 	if mb > budgetMB {
-		t.Errorf("the binary compiles %.1f MB of other modules, want at most %d: see docs/develop/build-time.md",
+		t.Errorf("the binary compiles %.1f MB of other modules, want at most %d: see docs/develop/architecture.md#build-time",
 			mb, budgetMB)
 	}
 }

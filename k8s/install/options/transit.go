@@ -48,7 +48,7 @@ type Transit struct {
 	Addresses []string `json:"addresses,omitempty"`
 
 	// --transit-hub: relay between all transit peers that agree to it, as their hub
-	// +doc: Relay between all transit peers that agree to it; see docs/use/hubs.md
+	// +doc: Relay between all transit peers that agree to it; see docs/use/networks.md#hubs
 	// +default: false
 	// +agent: transit.hub
 	Hub bool `json:"hub,omitempty"`

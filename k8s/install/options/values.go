@@ -61,7 +61,7 @@ type Values struct {
 	//   in a VPC, where real pod IPs between clusters need the pods' subnets
 	PodCIDRs []netip.Prefix `json:"podCIDRs"`
 
-	// +doc: Allocation from podCIDRs, which must be set; see docs/use/node-cidrs.md
+	// +doc: Allocation from podCIDRs, which must be set; see docs/use/install.md#node-cidr-allocation
 	// +empty
 	NodeCIDRs NodeCIDRs `json:"nodeCIDRs,omitzero"`
 
@@ -100,24 +100,24 @@ type Values struct {
 	// --routing: routing `MODE` within the cluster: tunnel, or hybrid for native routing where the network
 	//   allows it (default tunnel)
 	// +doc: tunnel (default), or hybrid for native routing where the network allows it, which needs encryption
-	//   inter-cluster or off; see docs/use/native-routing.md
+	//   inter-cluster or off; see docs/use/cni.md#native-routing
 	// +agent: routing
 	// +schema: OneOf("", "tunnel", "hybrid")
 	Routing api.RoutingMode `json:"routing,omitempty"`
 
 	// --big-tcp: BIG TCP `MODE`: off, on, or auto to enable it only while no path gets slower (default off)
 	// +doc: off (default), on, or auto to enable BIG TCP only while no path gets slower; see
-	//   docs/use/big-tcp.md
+	//   docs/use/cni.md#big-tcp
 	// +agent: bigTCP
 	// +schema: OneOf("", "auto", "on", "off", true, false)
 	BigTCP api.BigTCPMode `json:"bigTCP,omitempty"`
 
-	// +doc: Enforcement of network policies; see docs/use/policy-modes.md
+	// +doc: Enforcement of network policies; see docs/use/default-deny.md#policy-modes
 	// +empty
 	Policy settings.Policy `json:"policy,omitzero"`
 
 	// --acknowledge: `IDS` of the limitations that status should not report as degraded
-	// +doc: IDs of the limitations that status should not report as degraded; see docs/use/limitations.md
+	// +doc: IDs of the limitations that status should not report as degraded; see docs/use/troubleshooting.md#acknowledging-a-limitation
 	// +agent: acknowledge
 	Acknowledge []string `json:"acknowledge,omitempty"`
 
@@ -149,7 +149,7 @@ type Values struct {
 	// --external-backend-cidrs: `CIDRS` outside the pod network whose addresses may be backends for peers
 	//   (default: none)
 	// +doc: CIDRs in which manual EndpointSlices and host-network pods may be backends for peers; see
-	//   docs/use/external-backends.md
+	//   docs/use/share.md#external-backends
 	// +agent: cluster.externalBackendCIDRs
 	ExternalBackendCIDRs []netip.Prefix `json:"externalBackendCIDRs,omitempty"`
 
@@ -184,7 +184,7 @@ type Values struct {
 	// +empty
 	LoadBalancer settings.LoadBalancer `json:"loadBalancer,omitzero"`
 
-	// +doc: One port for peers that cannot reach this cluster's nodes; see docs/use/nat.md
+	// +doc: One port for peers that cannot reach this cluster's nodes; see docs/use/networks.md#clusters-behind-nat
 	Transit Transit `json:"transit,omitzero"`
 
 	// +doc: Limits for large meshes; see docs/use/sizing.md
@@ -202,7 +202,7 @@ type Values struct {
 	// +agent: proxy.accessLogStdout
 	AccessLog bool `json:"accessLog,omitempty"`
 
-	// +doc: Prometheus metrics and alerts; see docs/use/alerts.md
+	// +doc: Prometheus metrics and alerts; see docs/use/monitoring.md#alerts
 	Metrics Metrics `json:"metrics,omitzero"`
 
 	// +doc: Grafana dashboards, as ConfigMaps for Grafana's sidecar
@@ -212,7 +212,7 @@ type Values struct {
 	// +empty
 	Flows settings.Flows[FlowOTLP] `json:"flows,omitzero"`
 
-	// +doc: Hubble's API; see docs/use/hubble.md
+	// +doc: Hubble's API; see docs/use/flows.md#hubble-api
 	// +empty
 	Hubble Hubble `json:"hubble,omitzero"`
 
@@ -220,22 +220,22 @@ type Values struct {
 	// +empty
 	Tracing Tracing `json:"tracing,omitzero"`
 
-	// +doc: See docs/use/workload-identity.md and docs/use/spiffe-federation.md
+	// +doc: See docs/use/workload-identity.md and docs/use/workload-identity.md#federation
 	WorkloadIdentity WorkloadIdentity `json:"workloadIdentity,omitzero"`
 
-	// +doc: Lets the controller read the Secrets of policies; see docs/use/tls-inspection.md
+	// +doc: Lets the controller read the Secrets of policies; see docs/use/policy.md#tls-inspection
 	TLSInspection TLSInspection `json:"tlsInspection,omitzero"`
 
-	// +doc: The CA for TLS inspection; see docs/use/certificate-authorities.md
+	// +doc: The CA for TLS inspection; see docs/use/workload-identity.md#certificate-authorities
 	InspectionCA InspectionCA `json:"inspectionCA,omitzero"`
 
-	// +doc: See docs/use/mcs.md
+	// +doc: See docs/use/share.md#serviceexports
 	ClustersetDNS ClustersetDNS `json:"clustersetDNS,omitzero"`
 
-	// +doc: Authoritative DNS for names that several clusters serve; see docs/use/global-dns.md
+	// +doc: Authoritative DNS for names that several clusters serve; see docs/use/load-balancers.md#global-dns
 	GlobalDNS GlobalDNS `json:"globalDNS,omitzero"`
 
-	// +doc: A web UI that teams share; see docs/use/shared-ui.md. Unless you allow a source, only kubectl
+	// +doc: A web UI that teams share; see docs/use/flows.md#shared-ui. Unless you allow a source, only kubectl
 	//   port-forward reaches it
 	UI UI `json:"ui,omitzero"`
 }

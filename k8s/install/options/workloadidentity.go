@@ -74,7 +74,7 @@ type WorkloadIdentity struct {
 	//   vault://HOST:PORT/MOUNT?OPTIONS
 	CAIssuer string `json:"caIssuer,omitempty"`
 
-	// +doc: JWT-SVIDs; see docs/use/workload-jwt.md
+	// +doc: JWT-SVIDs; see docs/use/workload-identity.md#jwt-svids
 	JWT JWT `json:"jwt,omitzero"`
 }
 

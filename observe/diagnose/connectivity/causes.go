@@ -27,7 +27,7 @@ var causes = map[string]string{
 	DNSHeadless: "cluster DNS in {from} does not read EndpointSlices, as older kube-dns does not, or no agent writes them: " +
 		"run clustermesh status --context {from-context}",
 	DNSClusterset: "cluster DNS in {from} does not forward clusterset.local, or the import is missing: " +
-		"see docs/use/mcs.md, and run clustermesh status --context {from-context}",
+		"see docs/use/share.md#serviceexports, and run clustermesh status --context {from-context}",
 }
 
 // likelyCause explains the failed steps of a trial.

@@ -88,7 +88,7 @@ func (p *path) addressing() string {
 	for i, pod := range p.to.Pods {
 		if own := p.family.pick(pod.IPs); p.target(i) != own {
 			return fmt.Sprintf("by alias IP (%s for %s); software that advertises its pod IP needs real IPs: "+
-				"see docs/use/routed-by-address.md#real-ips", p.target(i), own)
+				"see docs/use/cni.md#real-ips", p.target(i), own)
 		}
 	}
 	return "by pod IP"
@@ -233,7 +233,7 @@ func (r *run) dnsClusterset(p *path) *trial {
 		}
 	}
 	if p.from.clusterset != "" && !p.from.ClustersetDNS {
-		t.skip(fmt.Sprintf("DNS in %s does not serve clusterset.local (%s): see docs/use/mcs.md", p.from.name, p.from.clusterset))
+		t.skip(fmt.Sprintf("DNS in %s does not serve clusterset.local (%s): see docs/use/share.md#serviceexports", p.from.name, p.from.clusterset))
 	}
 	name := fmt.Sprintf("%s%s.%s.svc.clusterset.local.", exportPrefix, p.to.name, r.Namespace)
 	t.fromBoth(probe.Probe{Kind: probe.Lookup, Name: name, Addresses: []netip.Addr{p.target(0), p.target(1)}})

@@ -13,7 +13,7 @@ import (
 	"syscall"
 )
 
-// Addresses of a test-bed's first cluster; see docs/develop/testbed-kubernetes.md.
+// Addresses of a test-bed's first cluster; see docs/develop/testbed.md#kubernetes-test-bed.
 const (
 	podCIDR      = "10.1.0.0/16"
 	node1Address = "172.29.1.11"

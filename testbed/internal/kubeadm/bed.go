@@ -8,7 +8,7 @@
 //	err = kubeadm.Down(ctx, "demo")
 //
 // It needs root on amd64, and a working directory in this module. It must not
-// import the product, so that it compiles in seconds. See docs/develop/real-nodes.md.
+// import the product, so that it compiles in seconds. See docs/develop/testbed.md#real-nodes.
 package kubeadm
 
 import (

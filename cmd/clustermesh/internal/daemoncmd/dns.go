@@ -22,7 +22,7 @@ func NewDNSCommand() *cobra.Command {
 		Short: "Run the DNS server for clusterset.local",
 		Long: `Answer queries for clusterset.local from the cluster's ServiceImports, until SIGINT or
 SIGTERM. "clustermesh install --clusterset-dns" deploys it, for clusters whose DNS can only
-forward the zone (see docs/use/mcs.md). It listens once it has listed all imports.`,
+forward the zone (see docs/use/share.md#serviceexports). It listens once it has listed all imports.`,
 		Example: "  clustermesh dns --context east --listen 127.0.0.1:1053",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {

@@ -38,7 +38,7 @@ func NewSharedUICommand() *cobra.Command {
 		Short: "Run the web UI that teams share",
 		Long: `Serve the web UI to authenticated users until SIGINT or SIGTERM. Each sees the namespaces
 in which Kubernetes RBAC lets them list pods. "clustermesh install --ui" deploys it (see
-docs/use/shared-ui.md).`,
+docs/use/flows.md#shared-ui).`,
 		Example: "  clustermesh shared-ui --context east --cluster east --agents 172.29.1.11 --certs certs",
 		Args:    cobra.NoArgs,
 		RunE:    func(cmd *cobra.Command, _ []string) error { return f.serve(cmd.Context()) },

@@ -43,7 +43,7 @@ func newConnectivityTestCommand(e *cli.Env) *cobra.Command {
 		Long: `Start two probe pods in each cluster, in a new namespace, and check every pair of clusters in
 both directions and IP families: pod to pod, MTU, global Services at L4 and L7, DNS and
 network policy. Then delete the namespace. The pods use the agents' image and pull secrets.
-See docs/use/connectivity.md for the checks and the RBAC permissions.
+See docs/use/troubleshooting.md#connectivity-test for the checks and the RBAC permissions.
 
 Exit codes:
   0    no check failed

@@ -22,7 +22,7 @@ func NewHubbleCommand(e *cli.Env) *cobra.Command {
 		Use:   "hubble",
 		Short: "Serve Hubble's API on this machine, for the hubble CLI",
 		Long: `Serve the mesh's flows over Hubble's gRPC API until interrupted, so that "hubble observe"
-works on this machine without options (see docs/use/hubble.md). With --context, it needs
+works on this machine without options (see docs/use/flows.md#hubble-api). With --context, it needs
 permission to exec into the agent's pods. The port has no authentication, so every user of
 this machine can read flows while the command runs.`,
 		Example: "  clustermesh hubble --context east\n  clustermesh hubble --listen 127.0.0.1:14245",

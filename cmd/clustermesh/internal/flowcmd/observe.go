@@ -42,7 +42,7 @@ connection, --to-X to the other end, and --X to either.
 Nodes that do not respond and lost records are reported on stderr, or as items of the
 JSON output. With --context, this command needs the RBAC permission "create pods/exec"
 in Causeway's namespace. Without it, the shared UI can serve the flows of your namespaces
-(see docs/use/shared-ui.md).`,
+(see docs/use/flows.md#shared-ui).`,
 		Example: `  clustermesh observe --context east --follow
   clustermesh observe --context east --to-service shop/cart --failure any
   clustermesh observe --context east --state never-arrived --since 5m

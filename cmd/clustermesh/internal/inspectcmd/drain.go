@@ -112,7 +112,7 @@ func printClusterDrain(e *cli.Env, r *api.ClusterDrainResult, agentFlags string)
 		}
 		if len(r.Mirrored) > 0 {
 			e.Warnf("ingress controllers in %s that read the EndpointSlices of %s keep using local pods too: "+
-				"point them at the cluster IP (docs/use/ingress-controllers.md), or scale the pods down",
+				"point them at the cluster IP (docs/use/examples.md#other-ingress-controllers), or scale the pods down",
 				name, render.Printable(strings.Join(r.Mirrored, ", ")))
 		}
 	case r.Changed:

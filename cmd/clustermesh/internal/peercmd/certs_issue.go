@@ -27,7 +27,7 @@ func newCertsIssueCommand(e *cli.Env) *cobra.Command {
 		Use:   "issue",
 		Short: "Issue a certificate for an xDS or Hubble client",
 		Long: `Generate a key and a certificate, signed by the cluster's CA, that grants access to one
-API only: xDS (see docs/use/xds.md) or Hubble's (see docs/use/hubble.md). Writes
+API only: xDS (see docs/use/envoy.md#xds) or Hubble's (see docs/use/flows.md#hubble-api). Writes
 client.key, client.crt and ca.crt. The key never leaves this machine. Run the command again
 before the certificate expires.`,
 		Example: "  clustermesh certs issue --out /etc/shop/xds\n  clustermesh certs issue --for hubble --out hubble-certs",

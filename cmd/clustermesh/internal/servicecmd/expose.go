@@ -53,7 +53,7 @@ is then localhost, which some servers take for a local client, as RabbitMQ does 
 guest account.
 
 A server that fails its health check only causes a warning: it gets traffic once it passes.
-See docs/use/host-services.md for the file's format.`,
+See docs/use/hosts.md#servers-on-hosts for the file's format.`,
 		Example: `  clustermesh service expose shop/db --port 5432 --label tier=data
   clustermesh service expose shop/web --port 80:8080 --health-http /healthz
   clustermesh service expose -f host-services.yaml --prune`,

@@ -279,7 +279,7 @@ func newServiceApplyCommand(e *cli.Env) *cobra.Command {
 none is applied.
 
 A Service's EndpointSlices or Endpoints must be in the same file, and replace its
-previous ones; see docs/use/external-backends.md.
+previous ones; see docs/use/share.md#external-backends.
 
 The selector matches this cluster's pods. Unless clusterIPs is set, one IP is allocated,
 or one per family if ipFamilyPolicy is PreferDualStack or RequireDualStack.

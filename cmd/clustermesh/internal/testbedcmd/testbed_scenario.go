@@ -23,7 +23,7 @@ func newTestbedScenarioCommand(e *cli.Env) *cobra.Command {
 		Use:   "scenario FILE",
 		Short: "Run a fault injection scenario",
 		Long: `Start the clusters that FILE describes, run its steps until one fails, and clean up. See
-docs/develop/scenarios.md for the language and testbed/testdata/scenarios for examples.
+docs/develop/testing.md#scenarios for the language and testbed/testdata/scenarios for examples.
 
 The scenario uses its own test-bed unless you pass --dir. With --rtt, each of its
 deadlines is extended by four RTTs.

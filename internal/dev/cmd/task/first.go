@@ -26,7 +26,7 @@ func (m machine) checkDemo() error {
 	switch {
 	case m.system != "linux":
 		return fmt.Errorf("the demo loads BPF programs, so it needs Linux and not %s.\n"+
-			"Use a Linux VM, or follow docs/guide/kind.md, which runs a mesh in Docker", m.system)
+			"Use a Linux VM, or follow docs/use/tutorial.md#try-it-on-kind, which runs a mesh in Docker", m.system)
 	case !m.root:
 		return errors.New("the demo creates network namespaces and loads BPF programs, so it needs root:\n\n" +
 			"    " + asRoot + " demo\n\n" +

@@ -53,7 +53,7 @@ func TestOtherMachinesAreToldWhatWorks(t *testing.T) {
 	}{
 		{machine{"linux", true}, "", "", true},
 		{machine{"linux", false}, "sudo", "only the logic", true},
-		{machine{"darwin", true}, "docs/guide/kind.md", portableTests, false},
+		{machine{"darwin", true}, "docs/use/tutorial.md", portableTests, false},
 	} {
 		err := c.checkDemo()
 		if (err == nil) != (c.demo == "") || (err != nil && !strings.Contains(err.Error(), c.demo)) {

@@ -52,7 +52,7 @@ func (det Detector) DescribePolicyMode(ctx context.Context, o options.Options, f
 	}
 	if m.Closed() && (beside == nil || o.UI.Enabled || o.ClustersetDNS.Enabled) {
 		warn("cluster DNS, and Causeway's UI and clusterset.local server, need policies too: " +
-			"see docs/use/policy-modes.md")
+			"see docs/use/default-deny.md#policy-modes")
 	}
 	if beside == nil || beside.Config == nil {
 		return nil

@@ -85,7 +85,7 @@ func TestCiliumExamples(t *testing.T) {
 }
 
 func TestTheManualsExample(t *testing.T) {
-	page, err := os.ReadFile("../../../../docs/use/envoy-config.md")
+	page, err := os.ReadFile("../../../../docs/use/envoy.md")
 	if err != nil {
 		t.Fatal(err)
 	}

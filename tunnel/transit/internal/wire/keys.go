@@ -1,5 +1,5 @@
 // Package wire defines the transit protocol: keys, handshakes, frames and
-// stream requests. docs/develop/transit.md specifies it.
+// stream requests. docs/develop/peering.md#transit specifies it.
 package wire
 
 import (

@@ -1,5 +1,5 @@
 // Command nodes runs real kubeadm clusters for use by hand.
-// See docs/develop/real-nodes.md.
+// See docs/develop/testbed.md#real-nodes.
 package main
 
 import (
