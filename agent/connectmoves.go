@@ -20,6 +20,13 @@ const rttInterval = 10 * time.Second
 
 // connectMovesPart serves the programs that move a pod's failed SYN to another backend. It
 // tells them how long a peer may take to answer, and names the Services in their counts.
+//
+// The client gets a refusal only if no backend is left, 16 in a row have refused, or the others
+// stay silent for four timeouts. A silent SYN moves with each retransmission, preferably to another
+// node, and the first backend to answer wins. The first timeout is 125 ms, or 250 ms, 500 ms or 1 s
+// at an RTT above 87, 191 or 400 ms. The socket gets more retransmissions, so that connect gives up
+// no sooner than usual. A SYN leaves a preferred cluster or zone after four refusals or two silent
+// nodes there.
 type connectMovesPart struct {
 	noClose
 	log        *slog.Logger

@@ -15,6 +15,9 @@ import (
 
 // Moves is the agent's side of tracking pod addresses that move between nodes;
 // see bpf/lib/address_learning.h. It is not safe for concurrent use.
+//
+// If a pod's labels change, a node with stale state still reaches it under any of its last four
+// identities.
 type Moves struct {
 	d *Datapath
 	// sockets send from the node's pod-side addresses.
@@ -63,6 +66,11 @@ const currentUntilShift = 27
 
 // Vouch declares for some time that this node has missed no change of its chained cluster's pods.
 // After that, their nodes must confirm each backend; see bpf/lib/backend_confirmation.h.
+//
+// An agent does not vouch while it has lost etcd or misses another agent of the cluster, nor for
+// 30 s afterwards. A backend's first SYNs and datagrams in each second then wait for a round trip,
+// with room for 224 KiB of datagrams. A node whose agent is down cannot answer nodes that have
+// joined meanwhile.
 func (m *Moves) Vouch(d time.Duration) error {
 	until := (monotonic() + d) >> currentUntilShift
 	return m.d.settings.put(uint32(bpfSettingSETTING_CURRENT_UNTIL), uint32(until))

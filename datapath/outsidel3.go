@@ -11,6 +11,10 @@ import (
 // underlay if it has no link-layer header. It also returns a problem for each named link that is
 // neither among them nor served anyway. A name that no link has is no problem, because nodes
 // share their configuration.
+//
+// While the node has external ports, other tc programs on these links see an Ethernet header on
+// incoming ICMP, fragments and requests for host-network backends. Under a host firewall, they see
+// one on all packets for the node, on any L3 link.
 func l3Links(links []nodeLink, names []string, underlay int) (indexes []int, problems problem.List) {
 	for _, l := range links {
 		a := l.Attrs()

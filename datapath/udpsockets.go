@@ -15,6 +15,9 @@ import (
 // connected to a service. An application may connect once and use the socket
 // indefinitely, so when its backend is removed, the socket is transparently
 // reconnected to another.
+//
+// Unconnected sockets need no agent; see bpf/lib/udp_send.h. They remember backends beyond their
+// own storage in a cache of 32,768 entries that the node's sockets share.
 type UDPSockets struct {
 	b     *balancer
 	peers *ebpf.Map

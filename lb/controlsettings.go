@@ -17,6 +17,8 @@ import (
 type ControlSettings string
 
 // maxControlSettings limits the published settings of a service, in bytes.
+//
+// Each of its ports gets an equal part.
 const maxControlSettings = 16 << 10
 
 // ControlSetting says how strict one access control is. Peers read it, so it must

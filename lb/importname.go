@@ -13,6 +13,10 @@ import (
 // NAME, and cannot collide, because a Service's name has no dot.
 
 // ImportSuffix ends the name under which a multi-cluster service is shown.
+//
+// Without it, a name selects both Services, and where only one can be shown, as in policy explain,
+// l7 tap and the UI's Service page, the local one. In JSON, Services and flows have the plain name
+// in "import", and Hubble's API has only that.
 const ImportSuffix = ".clusterset"
 
 // ClustersetDomain is the DNS zone of multi-cluster services.

@@ -11,6 +11,10 @@ const rttHysteresis = 0.8
 
 // ByRTT orders clusters for [AffinityNearest], starting from the previous order.
 // rtt returns 0 for an unknown RTT, and such clusters come last.
+//
+// At L4, the caller adds 1 ms to every RTT, so that jitter between nearby clusters moves no
+// traffic. The measured RTTs follow a change by more than a quarter after about 5 s, a smaller one
+// within about a minute, and no spike shorter than 2 s.
 func ByRTT(previous, clusters []string, rtt func(cluster string) time.Duration) []string {
 	trip := func(c string) float64 {
 		if t := rtt(c); t > 0 {

@@ -14,6 +14,12 @@ const AnnotationMinReady = "causeway.io/min-ready"
 
 // Threshold is how many ready backends clusters need to keep all of their traffic.
 // At most one field is set.
+//
+// Clusters of equal rank are counted together, and a weighted cluster passes its shortfall to the
+// other weighted ones. If all are short, they share the traffic in proportion to what each would
+// keep. While a cluster's etcd is down, its peers use its last number of unready pods. In global
+// DNS, each cluster applies the threshold of its own Service. Where the hints of topology-mode Auto
+// apply, the proxy ignores unready pods and a threshold that is a count.
 type Threshold struct {
 	Percent int `json:"percent,omitempty"`
 	Count   int `json:"count,omitempty"`

@@ -14,6 +14,9 @@ const MaxSliceBackends = 100
 // node-owned slice is written only by that node. A cluster-owned slice comes
 // from a Kubernetes EndpointSlice, may hold backends on any node or none, and
 // is written by the cluster's elected exporter (clustermesh.Exporter).
+//
+// If an address is in several slices, each distinct port is a backend. Duplicates get connections
+// if any slice allows it.
 type Slice struct {
 	Cluster   string `json:"cluster"`
 	ClusterID uint8  `json:"clusterID"`

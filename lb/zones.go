@@ -52,6 +52,10 @@ func (c *Candidate) ReadyIn(subset Near) int {
 
 // narrow sets Near for the clusters of one rank. It is the same for all, unless
 // weights fix their shares.
+//
+// Retries leave a subset once they have tried all of it. Connections to an L7 port ignore zones
+// while no proxy runs. If only peers with an export scope have backends in the zone, connections
+// also use the other clusters, because some pods may not reach those peers.
 func narrow(level []*ClusterShare) {
 	narrowest := Anywhere
 	for _, c := range level {

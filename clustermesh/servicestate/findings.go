@@ -18,6 +18,10 @@ import (
 const maxFindings = 1000
 
 // findings has the Services for which a node's proxies avoid a cluster, by NAMESPACE/NAME.
+//
+// While such a node's agent is down, the state is unknown, unless another node reports the
+// failover. If the requests end during a failover, it is unknown until requests succeed, or for 10
+// minutes, after which the ready backends decide.
 type findings map[string]State
 
 // noteFinding updates this node's finding for a Service. It needs p.mu.

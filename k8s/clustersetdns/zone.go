@@ -73,6 +73,9 @@ func (e Endpoint) host() string {
 }
 
 // Respond returns the response to a query, before any truncation.
+//
+// It follows version 1.0.0 of the MCS DNS specification, from ServiceImports and EndpointSlices
+// alone. Names that are not imported, and headless Services without a ready pod, get NXDOMAIN.
 func Respond(imports Imports, query *dns.Msg) *dns.Msg { return RespondIn(Zone, imports, query) }
 
 // RespondIn is Respond for any zone. Outside [Zone], an endpoint's name may omit its

@@ -105,6 +105,9 @@ func (g *gatewayEndpoints) needsEndpoints(s *corev1.Service) bool {
 }
 
 // gatewaySlices returns a slice for each of a Service's IP families.
+//
+// Each endpoint has the node's internal IP, and names the node's agent pod in targetRef, as IP
+// targets and network endpoint groups require.
 func gatewaySlices(s *corev1.Service, nodes []target) (all []*discoveryv1.EndpointSlice) {
 	for i, family := range families(s) {
 		// The first has a placeholder while there are no nodes.

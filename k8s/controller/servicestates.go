@@ -23,6 +23,10 @@ import (
 const stateGrace = 30 * time.Second
 
 // serviceStates is the task that writes the state of global Services to their conditions.
+//
+// It writes only changes, and leaves the rest of the status alone. If over 200 Services change, the
+// rest follow at 50 per second. The conditions are removed when a Service stops being global, on
+// uninstall, and by rollback.
 type serviceStates struct {
 	get func(routing.ID) objects.Object
 	// wake requests an update.

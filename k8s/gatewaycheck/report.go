@@ -33,6 +33,9 @@ const (
 var Verdicts = []Verdict{Works, Differs, Ignored, Closed, Exposed}
 
 // Report is the result of a check.
+//
+// Its verdicts on network policies cover only local backends. In an installed cluster, "gateway
+// explain" evaluates up to 8 endpoints of a backend in each cluster.
 type Report struct {
 	Objects []Object `json:"objects"`
 	// Summary counts the objects by their verdict.

@@ -48,6 +48,9 @@ type Report struct {
 }
 
 // Mesh describes a cluster in ClusterMesh, for "migrate mesh".
+//
+// In files without its values, a mesh is recognized by "cilium clustermesh enable" in a script, or
+// by a cluster ID together with a global Service.
 type Mesh struct {
 	Cluster string
 	Peers   []string

@@ -84,6 +84,9 @@ func (m *mirror) onCluster(read statedb.ReadTxn, cluster string) error {
 }
 
 // desired returns a service's desired EndpointSlices.
+//
+// A slice that differs is restored within seconds, or within a minute while etcd is down, provided
+// that the agent has reached the peer after its start.
 func (m *mirror) desired(read statedb.ReadTxn, view lb.ServiceView, of mirrorOwner) map[string]*discoveryv1.EndpointSlice {
 	local := view.Of(view.Self)
 	if local == nil {
@@ -127,6 +130,9 @@ func hasExternalClients(s *lb.Service) bool {
 }
 
 // remoteEndpoints also returns the local backends, and lb.SelectMirrored's limit.
+//
+// A remote hostname that a ready local pod has too is omitted, and the name in its targetRef gets
+// the suffix -CLUSTER.
 func (m *mirror) remoteEndpoints(
 	read statedb.ReadTxn, view lb.ServiceView, local *lb.Service,
 ) (endpoints []mirrorEndpoint, own []lb.Backend, limit string) {

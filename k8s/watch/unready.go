@@ -39,6 +39,8 @@ const (
 )
 
 // replicaOf goes by the pod's name, because agents watch only their own node's pods.
+//
+// That recognizes Deployments with names of up to 52 characters. Terminating pods do not count.
 func replicaOf(e *discoveryv1.Endpoint, ready bool) replica {
 	r := replica{workload: notPods, counted: ready || !fields.Value(e.Conditions.Terminating), ready: ready}
 	if e.TargetRef == nil || e.TargetRef.Kind != "Pod" {

@@ -54,6 +54,9 @@ var aliases = newView(func(s *corev1.Service) alias {
 })
 
 // destination is where a reference to a Service port leads.
+//
+// The proxy uses up to 64 addresses of an external host, and IPv6 only if the name or the node has
+// no IPv4.
 type destination struct {
 	servicePort
 	// service is the one that has the endpoints, unless external is set to HOST:PORT.

@@ -21,6 +21,12 @@ import (
 var harmless = regexp.MustCompile(`^spec\.(backendTLS$|rules\[\d+\]\.(sessionPersistence|retry|timeouts)\.)`)
 
 // unknownIn returns the unknown fields and values of an object that may restrict access.
+//
+// A field does not count if it has its CRD's default, is an empty string, or is in metadata or
+// status. A listener with one keeps its port and hostname, as do the HTTPS and TLS listeners under
+// such a tls.frontend. One in allowedListeners rejects all ListenerSets, and one in a class all of
+// its Gateways. A BackendTLSPolicy's backends are not used, and a ReferenceGrant's entry, or else
+// the whole grant, grants nothing.
 func unknownIn(o Object) unknownfields.List {
 	fields := slices.DeleteFunc(unknownfields.Of(o), func(f unknownfields.Field) bool { return harmless.MatchString(f.Path) })
 	return slices.Concat(fields, unknownValues(o), Unimplemented(o))

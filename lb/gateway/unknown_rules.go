@@ -18,6 +18,9 @@ func (b *routeBuilder) unknownInRule(index int) unknownfields.List {
 }
 
 // closeUnknown adds a rule with unknown fields, which rejects the traffic of its matches.
+//
+// The route is then PartiallyInvalid, or not accepted if no rule is left. A field in a parentRef
+// closes the route at that parent, and one elsewhere in the route closes all rules.
 func (b *routeBuilder) closeUnknown(index int, rule routing.Rule) {
 	fields := b.unknownInRule(index)
 	rule = closedRule(rule, fields.Err().Error())

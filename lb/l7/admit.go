@@ -14,6 +14,10 @@ import (
 const overShare = "proxy connection limit"
 
 // admit counts a new connection against its peer's share, or rejects it.
+//
+// Beyond the share, it replaces the oldest idle HTTP connection of a client that holds at least as
+// many sockets, and over 1/64 of all. DNS over TCP counts here too, while over UDP the heaviest
+// pod's oldest query gives way.
 func (p *proxy) admit(c *connection) bool {
 	// The peer of a redirected connection may be its server, so the anonymous
 	// client holds it until the real one is known.

@@ -14,6 +14,9 @@ import (
 
 // frontendWait is how long a connection waits for its frontend to become known:
 // the kernel may know of a service before the proxy does.
+//
+// It is then reset. A Service's first backend and a new pod's identity are awaited as long, after
+// which the request gets 503, or the client counts as world.
 const frontendWait = 2 * time.Second
 
 // accept starts serving a new connection, or rejects it. It never waits for room,

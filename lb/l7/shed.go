@@ -13,6 +13,8 @@ type shedder struct {
 
 // tick resets a quarter of the heaviest client's active connections if the live
 // heap exceeds its limit, and that client has enough sockets to be the cause.
+//
+// That takes over an eighth of the sockets.
 func (s *shedder) tick() {
 	if s.heapLimit == 0 {
 		return

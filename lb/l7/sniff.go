@@ -18,6 +18,8 @@ import (
 const (
 	// serverFirstWait is how long a client may be silent before the proxy
 	// considers that the server may speak first.
+	//
+	// Ambiguous first bytes get as long to continue, and are then forwarded as TCP.
 	serverFirstWait = time.Second
 	// maxMethod is the longest method accepted as HTTP. The longest registered
 	// one has 17 letters (RFC 4437).

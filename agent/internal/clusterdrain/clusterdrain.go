@@ -3,6 +3,8 @@
 //
 // It owns the cluster's drain entry in etcd and a copy in the state directory.
 // Followers turn the entry into a row, and package services applies that.
+//
+// If etcd loses its data, the agents restore the latest drain or undo that any of them has seen.
 package clusterdrain
 
 import (

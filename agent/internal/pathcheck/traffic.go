@@ -27,6 +27,10 @@ const (
 )
 
 // traffic finds out from successive activity records that replies have stopped.
+//
+// A node is in use for 10 minutes after its last packet. Traffic other than TCP that regularly goes
+// unanswered triggers a check only every 30 s. A node that uses 500 or more others reads the
+// records less often, which adds up to 0.6 s to a failover.
 type traffic struct {
 	last Activity
 	// used is when a packet was last sent, or zero if none ever was.

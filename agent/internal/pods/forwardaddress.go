@@ -118,6 +118,8 @@ const contestTime = 2 * time.Minute
 // defend rejects a starting pod that the primary plugin has given a forwarder's IP, so
 // that open connections survive. host-local gives its next sandbox the next address.
 // If a plugin assigns the same one again, the forwarder has to move.
+//
+// An assignment counts as a repetition for 2 minutes.
 func (c contested) defend(holders []identity.Endpoint, pod identity.Endpoint) error {
 	i := slices.IndexFunc(holders, isForwarder)
 	if i < 0 || time.Since(c[holders[i].Address]) < contestTime {

@@ -19,6 +19,9 @@ const maxFreed = 1024
 // freedIPs lists the IPs that this node's pods have given up, least recently freed
 // first. Other nodes may still send a former pod's traffic to them, so they are
 // reused last. It is not safe for concurrent use.
+//
+// The order survives a reboot. In chained mode the other plugin chooses, so a pod may return at its
+// former IP, and is a backend as soon as it is attached if its slice still says ready.
 type freedIPs struct {
 	list []identity.Departure
 	// unsaved is true if the file lacks an entry of list.

@@ -23,6 +23,9 @@ const applyAttempts = 8
 
 // maxApplyOps limits the writes of one apply to one transaction, so that a file
 // is applied atomically; see kvstore.Store.Txn.
+//
+// Each new or changed Service takes a write, and so does each cluster IP that is assigned or
+// released.
 const maxApplyOps = 128
 
 // programTimeout is how long an apply waits for this node's kernel before it

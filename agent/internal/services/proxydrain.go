@@ -29,6 +29,9 @@ const (
 
 // proxiedService has the ports at which the proxy may have a service's connections.
 // It is replaced on a change, and never modified.
+//
+// While one drains, a global Service ignores trafficDistribution on this node, and in chained mode
+// the Service is balanced here even if it is not global.
 type proxiedService struct {
 	ports []uint16
 	// draining has the L7 frontends of those ports that get no new connections.

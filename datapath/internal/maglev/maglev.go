@@ -4,6 +4,9 @@
 //
 // Nodes of different releases must build the same table, so the hashes and the
 // order of turns must not change.
+//
+// When one of up to 160 backends is added or removed, under 2% of the flows change between the
+// other backends. A node applies that only to flows that are new to it.
 package maglev
 
 import (

@@ -57,6 +57,9 @@ type entry struct {
 }
 
 // Allocator assigns a pool's addresses. It is not safe for concurrent use.
+//
+// A Service without an address gets the Event AddressPoolExhausted, AddressUnavailable or
+// InvalidAddressRequest. The history of released addresses does not survive a restart.
 type Allocator struct {
 	pool     Pool
 	services map[string]*entry

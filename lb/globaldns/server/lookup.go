@@ -65,6 +65,10 @@ func (d *data) answer(q dns.Question, reply *dns.Msg) (cluster string) {
 
 // othersMayKnow reports whether the reply would deny what another cluster's server
 // may have. Resolvers cache a denial, but try the next server after SERVFAIL.
+//
+// That covers a cluster without any name in the zone, a name that only peers declare or that has no
+// address yet, and an unknown name below ns.ZONE. An empty cluster's first names wait up to 15 s
+// for its peers, and a rebooted Kubernetes node waits for etcd.
 func (l *lookup) othersMayKnow(exists bool) bool {
 	zone := l.zone.Name
 	empty := l.below[zone] == 0 && l.records[zone] == nil // as in a cluster that is being rebuilt

@@ -33,6 +33,12 @@ type locality struct {
 
 // localities groups backends by cluster, sorted by priority. A client uses the
 // first priority that has healthy backends.
+//
+// Priorities come from the affinity, the failover order or the RTT, and a strict order sends only
+// the active cluster. Clusters without a weight get the next priority. With min-ready, all clusters
+// in use have priority 0, and their shares as weights. Backends outside the zone have the sub-zone
+// "far". Those on a suspected node or in a drained cluster are UNHEALTHY, unless the port has no
+// others.
 func localities(rows *Rows, r *lb.Route, targets []lb.Target) []locality {
 	slices.SortFunc(targets, func(a, b lb.Target) int {
 		return cmp.Or(a.Address.Compare(b.Address), cmp.Compare(a.Number, b.Number))

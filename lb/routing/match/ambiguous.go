@@ -11,6 +11,9 @@ import (
 
 // findUnambiguous is find, with the checks for paths that backends read in
 // different ways.
+//
+// The backend gets the client's repeated slashes, unless the path has a dot segment, a regular
+// expression rewrites it, an authorization server checks it, or they could lead to another rule.
 func (t *table) findUnambiguous(r *Request) (Result, error) {
 	found := t.find(r)
 	if found.Entry == nil {

@@ -31,6 +31,11 @@ type table struct {
 
 // tlsHost counts the routes that have TLS for a host, and those of them that
 // redirect unmatched requests.
+//
+// A path that no rule matches is redirected unless the Ingress with spec.tls is exempt. A wildcard
+// in spec.tls, or an entry without hosts, covers the matching hosts of that Ingress's own rules,
+// where a wildcard rule stands for all names that it matches. A canary's spec.tls counts for
+// nothing.
 type tlsHost struct{ routes, unmatched int }
 
 // countTLSHosts adds a route's hosts if delta is 1, and removes them if it is -1.

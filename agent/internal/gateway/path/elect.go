@@ -33,6 +33,11 @@ type claim struct {
 // elect returns the node that announces an address, or "" if none can. rivals
 // counts the live nodes that would announce it if they saw no others. Agents with
 // the same members choose the same node.
+//
+// A node is ready if it has read the cluster's Services, its link on the subnet is up and, for a
+// Gateway's TCP ports, its proxy runs. A rebooted node that lacks some peer's state is a last
+// resort. An address on no node's subnet is announced on all external interfaces of one node.
+// Status reports an address after 5 s without an announcer.
 func elect(c claim, members []member) (announcer string, rivals int) {
 	all, anywhere := candidates(c, members)
 	level := func(m member) gossip.ReadinessLevel { return m.level(c, anywhere) }

@@ -54,6 +54,10 @@ func (r *resolver) lookup(ctx context.Context, q Question) (answer, error) {
 // askInOrder starts with the first server at every lookup. A fallback, such as a public
 // resolver, may not know a private zone, or may have other addresses for it. So its answer
 // counts only while all servers before it are down, and cannot say that there is no address.
+//
+// A server is down after three failed lookups in a row, and the name is then looked up at least
+// every 5 s. The addresses go after three negative answers in a row from the first server, where a
+// cached copy counts again only after its SOA's TTL, or after 5 minutes.
 func (r *resolver) askInOrder(ctx context.Context, servers []string, port string, q Question) (answer, error) {
 	if r.failures == nil {
 		r.failures = map[string]int{}

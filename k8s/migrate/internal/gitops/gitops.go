@@ -89,6 +89,11 @@ const (
 
 // Find reads files, directories, and stdin for the path "-". It returns at least
 // one installation, and fails only if a path or an option is invalid.
+//
+// It follows symbolic links and references to local files, and skips hidden files except those of
+// CI systems and .taskfiles. Values may be under "cilium". Two documents in one values file must
+// not disagree, because Helm 3 reads only the first. Of kustomize's helmCharts, it reads
+// valuesFile, valuesInline and additionalValuesFiles, in that order.
 func Find(paths []string, stdin io.Reader, o Options) ([]Installation, error) {
 	for _, arg := range o.Set {
 		values, err := strvals.Parse(arg)

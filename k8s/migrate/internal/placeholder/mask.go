@@ -30,6 +30,10 @@ var (
 const Encrypted = "<encrypted>"
 
 // Mask returns a template as YAML with the same lines. It changes nothing in its own output.
+//
+// A placeholder for a name, host, port, ASN or address pool cannot change a verdict. One for the
+// routing mode or a policy's CIDR can, and so can a setting inside a condition. A default, as in
+// ${NAME:=value}, applies with a note, unless a source of variables is missing.
 func Mask(text string) string {
 	text = templateComment().ReplaceAllStringFunc(text, func(comment string) string {
 		return strings.Repeat("\n", strings.Count(comment, "\n"))

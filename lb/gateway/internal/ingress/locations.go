@@ -49,6 +49,8 @@ func addLocation(r *snippetReader, d directive) error {
 
 // locationMatch relies on the proxy's order, which is nginx's: exact paths, then
 // expressions, then the longest prefix.
+//
+// Among expressions, which include "^~", the longest wins.
 func locationMatch(args []string) (routing.Match, bool) {
 	text := strings.Join(args, " ")
 	path := strings.TrimLeft(text, "=~*")

@@ -91,6 +91,9 @@ const lastResortTime = time.Second
 
 // IsLastResort reports whether [Port.Pick] has just chosen the endpoint in spite of its
 // silence, because a request had nowhere else to go.
+//
+// That includes a request whose other endpoints are excluded by a strict order, a weight of 0 or
+// their failures. It then has the usual timeouts.
 func (e *Endpoint) IsLastResort() bool {
 	return e.port.table.elapsed() < time.Duration(e.lastResortUntil.Load())
 }
@@ -119,6 +122,8 @@ func (e *Endpoint) isSilentForAll() (silent bool) {
 }
 
 // avoidSilence returns e, or another endpoint if e is silent.
+//
+// A request that is still waiting for a connection moves too.
 func (p *Port) avoidSilence(current *plan, e *Endpoint, q *Query) *Endpoint {
 	s := p.table.silences.Load()
 	if s == nil {

@@ -14,6 +14,9 @@ import (
 const defaultGrace = 5 * time.Second
 
 // applyBodyFilter passes a Transfer, ErrorPages or Compression on to the engine.
+//
+// To let a client read its 413, the engine discards further data for up to 30 s, or with HTTP/2 for
+// 1 s plus 16 RTTs.
 func applyBodyFilter(r *request, f *routing.Filter) {
 	switch {
 	case f.Transfer != nil:
@@ -27,6 +30,8 @@ func applyBodyFilter(r *request, f *routing.Filter) {
 	}
 }
 
+// limitTransfer applies a body's size limit and minimum rate. For the rate, only time spent waiting
+// for the client counts, and bytes in socket buffers count as read.
 func limitTransfer(r *request, t *routing.Transfer) {
 	p := r.plan
 	if t.MaxBody > 0 && (p.MaxBody == 0 || t.MaxBody < p.MaxBody) {

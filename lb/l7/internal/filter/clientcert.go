@@ -188,6 +188,9 @@ func (t *trust) reject(r *request, result certificateResult) {
 }
 
 // certificateHeaders sets or removes each header, so that no route can supply one.
+//
+// For an Ingress, the names are in RFC 2253 form, the certificate is URL-encoded PEM, and
+// Ssl-Client-Verify is SUCCESS, NONE or, with optional_no_ca, FAILED:REASON.
 func certificateHeaders(
 	c *routing.ClientCertificate, chain []*x509.Certificate, result certificateResult,
 ) []exchange.Edit {

@@ -20,6 +20,8 @@ import (
 
 const (
 	// hashWait limits how long a request waits for its turn to compute a hash.
+	//
+	// It then gets 503. Only correct passwords are cached, so each guess needs a turn.
 	hashWait = 10 * time.Second
 	// hashLanes is the number of queues that clients are spread over.
 	hashLanes = 256

@@ -11,6 +11,8 @@ import (
 
 // lastToSet returns the index of the last step that may authenticate a header, or
 // -1. all may be nil.
+//
+// An authorization server that may set any header, as with gRPC, counts for all of them.
 func (all *steps) lastToSet(header string) int {
 	if all == nil || !all.authenticates || header == "" {
 		return -1

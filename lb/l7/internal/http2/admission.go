@@ -102,6 +102,8 @@ const hedgedCancels = 4
 // countReset counts a stream that the client abandoned at once, as protection
 // against rapid reset (CVE-2023-44487). It is a leaky bucket that drains at
 // Limits.Resets a second, and has room for canceling every open stream.
+//
+// A client that exceeds it gets GOAWAY, and its open streams finish.
 func (c *client) countReset(b *batch) *connError {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -7,6 +7,8 @@ import (
 
 const (
 	// maxExtraPerStream limits the extra window of one body.
+	//
+	// Distant clients and backends get one, and so do response headers over 64 KiB.
 	maxExtraPerStream = 16 << 20
 	// maxExtraPerClient limits the extra windows of one client connection, and
 	// maxExtraTotal those of all clients. That much more may be buffered for

@@ -41,6 +41,8 @@ func (q *inquiry) isCluster() bool { return !q.isPath() && q.place.Node == "" }
 
 // suspect starts the inquiries about an overdue connection. They run side by side, so a
 // dead cluster is found as soon as a dead pod.
+//
+// A connection is overdue after 50 ms plus 1.25 RTTs without an acknowledgment.
 func (w *Watch) suspect(c *Conn, now time.Duration) {
 	if c.path.Silent() || !inService(c.path) {
 		return

@@ -7,6 +7,9 @@
 // families, which speak for the paths that have no habit of their own yet.
 //
 // The package does no I/O, and time is an input.
+//
+// A path includes the names of its query parameters, so that "?watch=true" is judged apart. It has
+// a habit of answering after six answers, if its clients rarely leave without one.
 package habits
 
 import "time"

@@ -53,6 +53,11 @@ func (t *Table) Judge(keys Keys, d *Departure) (overdue, faded bool) {
 }
 
 // judgeAnswer judges a departure before the first data.
+//
+// It is overdue if the path usually answers and, where that often takes over 3 s, the client has
+// waited longer than usual. Without a habit, a departure before the headers is overdue if another
+// cluster has answered such calls, or if the client gave up within 3 s, except in a gRPC call
+// without a deadline.
 func (s *store) judgeAnswer(keys Keys, l lineage, d *Departure) (overdue bool) {
 	h, level := l.decisive(answering)
 	waited := d.Now.Sub(d.Began)
@@ -76,6 +81,9 @@ func (s *store) judgeAnswer(keys Keys, l lineage, d *Departure) (overdue bool) {
 }
 
 // judgeRest judges a departure in the middle of a body.
+//
+// It is overdue if the silence has lasted for minStall and clearly exceeds the usual pauses, and if
+// more was due: by the framing, or because the path's responses usually end by themselves.
 func (s *store) judgeRest(keys Keys, l lineage, d *Departure) (overdue bool) {
 	h, level := l.decisive(ending)
 	limit := max(minStall, 2*d.LongestPause, h.usualWait()*3/2)

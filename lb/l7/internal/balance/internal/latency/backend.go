@@ -33,6 +33,8 @@ type Backend struct {
 }
 
 // Avoided reports whether its last response was slow or a failure.
+//
+// Slow means over three times its cluster's typical time.
 func (b *Backend) Avoided() bool { return b.penalty > 0 }
 
 // Penalty returns the factor for the backend's cost, at least 1. It counts as

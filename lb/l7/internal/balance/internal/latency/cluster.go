@@ -131,6 +131,11 @@ func (c *Cluster) Begin(now time.Duration, caller uint64) Attempt {
 }
 
 // End records the start of the response from b, or that none came.
+//
+// The start is the body's first byte or message, so that a queue behind early headers counts. For a
+// path that does not usually send data within 3 s, it is the headers. The final status counts, and
+// an error is never a fast response: 429, 502 to 504, UNAVAILABLE, RESOURCE_EXHAUSTED or mostly
+// other server errors shrink the window, unless the other clusters fail too.
 func (c *Cluster) End(a Attempt, b *Backend, now time.Duration, r Result) {
 	took := max(now-a.Began, time.Microsecond)
 	c.window.waiting--
@@ -206,6 +211,8 @@ func (c *Cluster) failsMore(margin float64) bool {
 
 // tolerance returns the latency above which a later cluster is clearly faster,
 // or false if none can take over. One with many more errors cannot.
+//
+// The margin covers 2 ms, an eighth of the backends' own time and the usual jitter.
 func (c *Cluster) tolerance() (limit time.Duration, ok bool) {
 	for _, other := range c.Later {
 		if other.failures > c.failures+0.15 || other.rejections > c.rejections+0.4 {

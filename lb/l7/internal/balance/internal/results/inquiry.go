@@ -204,6 +204,10 @@ func (p *Probe) Missed(silent bool, now time.Time) {
 
 // isSuspicious reports whether the silence is more likely a hang than a watch. The
 // inquiry's mu is held.
+//
+// That is so if the cluster has never answered on this port, except for gRPC calls without a
+// deadline, or if it has answered the path promptly three times and then nothing at all. The probe
+// then goes at once, and a third cluster is tried too.
 func (c *Cluster) isSuspicious() bool {
 	r := &c.inquiry.run
 	if c.Answers.Load() != r.answers {

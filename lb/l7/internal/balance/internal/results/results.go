@@ -126,6 +126,10 @@ func (t *Tracker) LateFailures(k Kind) (age time.Duration) {
 
 // Record takes the result of an attempt in a cluster. It reports whether that says
 // nothing about the cluster, because the caller fails where others succeed.
+//
+// It is no failure if the client reads slowly, cancels a download that is making progress, or
+// leaves a stream that has had data. A stalled upload, a long poll or gRPC stream without an event,
+// a failed TLS handshake and a connection that a policy drops do not count at all.
 func (t *Tracker) Record(c *Cluster, r Report, now time.Time) (excused bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -13,6 +13,11 @@ type Request struct {
 
 // Steer reports whether a request goes to the cluster that elsewhere has returned,
 // instead of home. elsewhere chooses one outside a set, or returns nil.
+//
+// A test elsewhere that fails or gets 4xx is repeated, with pauses of up to 30 s. A response
+// succeeds at its first data, but if the failures came later than that, it must complete or still
+// deliver data after that point. A verdict's path includes the method, but not the query, numbers
+// or UUIDs.
 func (t *Tracker) Steer(
 	r Request, home *Cluster, now time.Time, elsewhere func(avoid Set) *Cluster,
 ) (moved bool) {

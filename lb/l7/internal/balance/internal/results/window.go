@@ -33,6 +33,10 @@ const (
 //
 // The size follows the latency, so that the queue is neither empty nor too long. As in
 // TCP, fewer requests enter as soon as the queue grows, so nodes need not coordinate.
+//
+// If the cluster also works off requests whose clients have left, that backlog takes about one
+// timeout for each multiple of its capacity that it was offered. Nodes return to the configured
+// cluster once the standby's success rate is hardly higher than that cluster's.
 type window struct {
 	// size is 0 while there is no limit. Below 1, single requests are sent with pauses.
 	size float64
