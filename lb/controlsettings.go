@@ -23,6 +23,10 @@ const maxControlSettings = 16 << 10
 
 // ControlSetting says how strict one access control is. Peers read it, so it must
 // hold nothing that is derived from a secret.
+//
+// For a control in a route's rule, Requests covers the rule's matches and that route's more
+// specific rules without the control. A peer needs the same, or the control on all of a route's
+// requests. Other routes' rules are not compared.
 type ControlSetting struct {
 	// Kind is one of the port's [Controls].
 	Kind Controls `json:"kind"`

@@ -15,6 +15,11 @@ import (
 )
 
 // listener is a listener of a Gateway or ListenerSet. Each stage adds to a copy.
+//
+// A terminating TLS listener is not accepted if its port has a perPort validation and no HTTPS
+// listener. One with an access control keeps its hostname while it is not served, as when its
+// Secret is missing or no listener wins a conflict, so that its clients do not reach a wildcard
+// listener.
 type listener struct {
 	routing.Listener
 	// kinds and namespaces select the routes that may attach.

@@ -59,6 +59,11 @@ type Config struct {
 }
 
 // Resets resets connections to dead backends.
+//
+// An HTTP connection without a request to the dead backend stays open. A pending connect is
+// aborted, but in a pod only if it has no other backend to move to. A drained node keeps its
+// connections after its agent has stopped, until it is powered off. Nothing is reset in an agent's
+// first 3 s, but the timeout keeps running while it is down.
 type Resets struct {
 	cfg Config
 

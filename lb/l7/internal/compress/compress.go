@@ -3,6 +3,9 @@
 //
 // [Negotiate] selects an encoding by the request, [Suits] checks the response,
 // and an [Encoder] compresses its body piece by piece.
+//
+// Responses to HEAD, the statuses 204, 206 and 304, and the proxy's own error pages and direct
+// responses never qualify.
 package compress
 
 import (

@@ -84,6 +84,8 @@ func (o *Observer) accessEntry(r *exchange.Record) accessEntry {
 
 // Annotate adds the headers that the access log shows to a complete plan. The
 // engines no longer have them when a request ends.
+//
+// The request ID is the one that a filter has set, or else the client's X-Request-ID.
 func (o *Observer) Annotate(m exchange.Request, plan *exchange.Plan) {
 	if o.cfg.Lines == nil {
 		return
