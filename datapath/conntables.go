@@ -27,6 +27,11 @@ const (
 )
 
 // connKind describes one of the tables of bpf/lib/conn_table.h.
+//
+// The NAT table also holds the node's own connections to a scoped peer, which are dropped
+// without a reset if it is full, and in chained mode those from another node's proxy or NAT. A
+// TCP client that keeps its IP keeps its port too, unless it uses that for another address of
+// the same backend. If that is the backend's own, the connection opens with its second SYN.
 type connKind struct {
 	resource string
 	// extensions is the array of its extensions, and entries the number of entries
@@ -68,6 +73,8 @@ type connTables struct {
 }
 
 // connTable is a table in use.
+// A redirected connection expires after 10 minutes without a keepalive, and a deleted pod's
+// entries are freed after a minute.
 type connTable struct {
 	connKind
 	all          *connTables

@@ -15,6 +15,11 @@ import (
 // Masquerade makes the datapath masquerade pods' TCP connections to external
 // hosts, which bypasses netfilter. The firewall of package tunnel must still
 // masquerade all other traffic.
+//
+// That includes source ports below 1024, connections that find no port or table entry, IPv6 on
+// an interface with several global addresses, and routes through a tunnel, a VRF, a
+// non-Ethernet interface or one with a lower MTU than the pods'. Open connections follow a
+// route change within 0.2 s.
 type Masquerade struct {
 	// Exclude lists the destinations that are left to the host stack.
 	Exclude []netip.Prefix

@@ -10,6 +10,8 @@ import (
 // other side. That side then knows the cluster by an alias ID, so no cluster has
 // to change its ID. Tables, BPF maps and the peer's record hold a peer's local ID:
 // its alias if it has one. The zero value means that neither cluster has an alias.
+// The alias belongs to one peering, so other peers take no part. A cluster's peers and its own
+// aliases share its 254 other IDs.
 type IDAlias struct {
 	// Real is the peer's own ID, if this cluster knows it by an alias.
 	Real ClusterID `json:"real,omitempty"`

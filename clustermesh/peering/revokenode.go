@@ -40,6 +40,9 @@ type CutOffResult struct {
 //
 // If the error is nil, the work is recorded in etcd, and the CA holders retry the
 // steps that are not done. Calling CutOff again would start all of them over.
+//
+// A peer that is down delays the rotation of the gossip key, and a transit node stops relaying
+// until its agent has the new link key.
 func (h *Holder) CutOff(ctx context.Context) ([]CutOffResult, error) {
 	peers, err := h.records.List(ctx)
 	if err != nil {

@@ -19,6 +19,8 @@ const (
 
 // trialTimeout limits the checks with traffic on the new path. If that path is broken,
 // traffic stalls for this long, so it is below lb.DefaultDeadTimeout.
+// Any change of path also costs a WireGuard handshake, and one of transport may lose the
+// packets in flight.
 func trialTimeout(rtt time.Duration) time.Duration {
 	return 6*time.Second + 6*min(max(rtt, 0), maxChangeRTT)
 }

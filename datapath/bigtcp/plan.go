@@ -16,6 +16,8 @@ import (
 )
 
 // Mode selects when BIG TCP is on.
+// Auto needs Linux 7.3, since earlier VXLAN devices take at most 64 KiB, and no WireGuard,
+// which segments before it encrypts. Flows count a large packet as one, with all its bytes.
 type Mode int
 
 const (

@@ -52,6 +52,8 @@ const Name = "causeway-cni"
 
 // DefaultRetryTimeout is how long the plugin retries transient failures, such as an
 // agent that is still starting or pod labels that have not arrived.
+// The agent's status reports a pod whose ADD has kept failing for a minute, until it succeeds
+// or has not been retried for two.
 const DefaultRetryTimeout = 20 * time.Second
 
 // retryInterval is the delay between attempts.
@@ -79,6 +81,7 @@ type Plugin struct {
 	Look func(netns, name string) (Interface, error)
 	// Remove deletes a pod's interface and its host-side peer. It succeeds if
 	// they do not exist.
+	// So DEL works without an agent, unless that hangs, and a full node can make room for one.
 	Remove func(netns, name string) error
 }
 

@@ -36,6 +36,8 @@ var spotLabels = map[string]string{
 
 // Risk ranks how likely a node is to be removed: 0 for one that no autoscaler
 // owns, up to 3 for a spot instance.
+// Control plane nodes and those with scale-down-disabled rank first, and Karpenter's just
+// before spot instances.
 func Risk(n *corev1.Node) int {
 	for key, value := range spotLabels {
 		if n.Labels[key] == value {
@@ -54,6 +56,9 @@ func Risk(n *corev1.Node) int {
 
 // autoscaling holds the nodes that autoscalers would remove, by name. They do not
 // taint a node whose pods they cannot evict, so the member has to go first.
+// It leaves a drifted node within about a minute. It leaves one that has been idle for 10 to
+// 20 minutes only for a busy node of no higher risk, and never a node that the user has
+// listed.
 type autoscaling struct{ idle, drifted map[string]bool }
 
 // nodes returns the nodes with a label selector by hostname, and each name's hostname.

@@ -30,6 +30,8 @@ const (
 	// manages the members.
 	Env = "CAUSEWAY_ETCD_STATE"
 	// HoldLabel marks a pod that must not be evicted.
+	// The budget causeway-etcd-hold selects it, for the last copy of the data and for an etcd with
+	// two voters.
 	HoldLabel = "causeway.io/etcd-hold"
 )
 

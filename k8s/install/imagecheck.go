@@ -42,6 +42,7 @@ var errNoVersion = errors.New("names no version")
 var versionOutput = regexp.MustCompile(`(?m)^clustermesh (\d+\.\d+\.\d+(?:-[\w.-]+)?) `)
 
 // An ImageCheck is the result of [Cluster.CheckUpgradeImage].
+// The version of an unverified image is recorded as unknown, unless it has the CLI's own tag.
 type ImageCheck struct {
 	// Version is the value for [Settings].ImageVersion.
 	Version string

@@ -22,6 +22,7 @@ const detectedKey = "detected.yaml"
 
 // detected holds the settings that a release's values may leave out, in the
 // format of the agents' configuration. Agents use one if theirs is unset.
+// CIDRs that were never detected keep their last value when an override is removed.
 type detected struct {
 	Cluster struct {
 		// Agents exit if their Name or Chained differs.

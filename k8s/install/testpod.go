@@ -40,6 +40,9 @@ var errNoCause = errors.New("the kubelet has reported no cause: see its log")
 // RunTestPod starts a pod in the pod network of a ready installation, and deletes it
 // again. It fails if the pod does not start on its node. If the cluster does not
 // admit the pod, or ctx expires before a cause is known, it only reports a warning.
+//
+// The pod has Causeway's image and namespace, and the agents' tolerations. An upgrade runs it
+// only if it sets a CNI directory.
 func RunTestPod(ctx context.Context, c *Cluster, o options.Options, report func(progress.Step)) error {
 	limited, cancel := context.WithTimeoutCause(ctx, testPodTimeout, errNoCause)
 	defer cancel()

@@ -26,6 +26,8 @@ const defaultMask4, defaultMask6 = 24, 64
 
 // Pools are a cluster's pod CIDRs. A node gets one subnet per IP family, from the
 // first CIDR that has room.
+// Allocation needs neither etcd nor a pod network. A Node without room gets the Event
+// CIDRNotAvailable.
 type Pools struct {
 	CIDRs []netip.Prefix
 	// MaskSizeIPv4 and MaskSizeIPv6 are the subnets' prefix lengths; 0 is the default.

@@ -37,6 +37,10 @@ type ConntrackUsage struct {
 // ports for a destination. nftables' "ct count" would walk a list for each new
 // connection. The guard instead polls the table's size, counts the entries of a
 // large table, and has rules only while a pod is over its share.
+//
+// A pod's share is twice the entries that remain free. Beyond it, the guard deletes the pod's
+// closed entries, after 5 s also unanswered ones and single UDP exchanges, and only then
+// rejects connections. Since it polls, bursts overshoot and rejections end late.
 type ConntrackGuard struct {
 	firewall *Firewall
 	hasPod   func(netip.Addr) bool

@@ -4,6 +4,9 @@
 // The agent derives records from the tables, and feeds them to an unprivileged
 // process that runs clustersetdns's server and outlives the agent. It also points
 // the host's resolver at that process. It must not write tables or etcd.
+//
+// A Service's name resolves to its cluster IP in the group, else to a peer's cluster IP or its
+// alias, and else, for IPv4, to an address in [SyntheticCIDR].
 package hostdns
 
 import (
@@ -59,6 +62,7 @@ type Config struct {
 }
 
 // Manager runs a host's DNS server, and configures its resolver.
+// The server runs as UID 64735.
 type Manager struct {
 	cfg Config
 

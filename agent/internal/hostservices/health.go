@@ -60,6 +60,7 @@ func check(ctx context.Context, s *spec, ep identity.Endpoint, forwards []identi
 
 // checkPort probes TCP along the clients' path. UDP has no probe that every server
 // responds to, so an open socket must do.
+// The handshake is not completed, so the server logs nothing.
 func checkPort(ctx context.Context, ep identity.Endpoint, f identity.Forward) (failed error) {
 	if f.Protocol == l4.TCP {
 		failed = host.ProbeAsForwarder(ctx, ep, f.To)
@@ -75,6 +76,8 @@ func checkPort(ctx context.Context, ep identity.Endpoint, f identity.Forward) (f
 }
 
 // explain combines a port's listeners with the result of its probe.
+// A server is never tried at 127.0.0.1 unasked: a stopped reverse proxy would reveal the
+// server behind it.
 func explain(f identity.Forward, bound []netip.Addr, failed error) error {
 	socket := socketName(f.Protocol, f.Port)
 	switch {

@@ -169,6 +169,8 @@ func (ls *Links) Used(cluster string) {
 }
 
 // interval returns the time between two bursts to a peer.
+// A peer without traffic for a minute gets 0.3 s times the number of peers, and at most 10 s.
+// That also delays its state in "clustermesh peers".
 func (ls *Links) interval(idle bool) time.Duration {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()

@@ -4,6 +4,16 @@
 //
 // It does no I/O except through [Kernel], takes the time as an input, and must not
 // depend on etcd.
+//
+// The tunnel also keeps fragments, ICMP errors, and packets with IP options or a TTL of at
+// most 32. When a pod gets its first policy with an ipBlock, its connections from node ports
+// stall for about 2 s, until the tunnel has carried their clients' addresses.
+//
+// Only unencrypted pairs of nodes take part. Hellos, acknowledgments, announcements and a
+// stopping agent's goodbye take the tunnel. Path probes are UDP at the pod MTU, a TCP
+// SYN-ACK and an ICMP echo reply, for each IP family. A stateful firewall drops the last
+// two, as it would drop a connection that began in the tunnel. Replies use a fixed port, so
+// each node tests its own direction, and reports a failure in its hellos.
 package native
 
 import (
@@ -24,7 +34,8 @@ import (
 const (
 	// Interval is the time between rounds. A lease outlasts two lost ones.
 	Interval = 400 * time.Millisecond
-	// idlePerRound is how many nodes without traffic are probed, in turn.
+	// idlePerRound is how many nodes without traffic are probed, in turn. Those with traffic in
+	// the last 30 s are probed in every round.
 	idlePerRound = 16
 	// sourceGrace is how long a former peer's packets are accepted: beyond its lease.
 	sourceGrace = 2 * datapath.NativeLease
@@ -171,7 +182,8 @@ func (r *Router) Handle(in datapath.NativeMessage) {
 }
 
 // Stop returns both directions to the tunnel without waiting for the leases, because the
-// next agent may not have native routing enabled.
+// next agent may not have native routing enabled. After a crash, such an agent waits for
+// one lease before it replaces the programs.
 func (r *Router) Stop() {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -18,6 +18,8 @@ type conflict struct {
 
 // Owner returns the device that has the port, or that had it when last
 // seen, and updates the record in file. A name is valid even with an error.
+// It cannot see one conflict: an agent that starts first keeps a plugin from creating an
+// external (flow-based) device on the port.
 func Owner(file string, devices map[string]uint16, port uint16) (string, error) {
 	for name, used := range devices {
 		if used == port {

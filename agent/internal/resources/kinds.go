@@ -73,6 +73,7 @@ var kinds = map[string]kind{
 		effect: "further L7 Services are not programmed",
 		advice: "use L7 balancing for fewer Services",
 	},
+	// Further ports choose their backends at random.
 	"maglev-pages": {ownProblem: true},
 	"source-ranges": {
 		effect: "clients in further ranges are rejected",
@@ -110,6 +111,9 @@ var kinds = map[string]kind{
 		effect: "policies treat further node IPs as world",
 		advice: "allow them by CIDR",
 	},
+	// Without its DNS answer, a new FQDN rule applies once the pod resolves the name again. The
+	// kernel evicts the least recently seen flow summaries, history, denials and affinity sessions
+	// without counting them, so those report no losses.
 	"dns-answers":      {bestEffort: true},
 	"flow-connections": {bestEffort: true},
 	"flow-summaries":   {bestEffort: true},

@@ -42,6 +42,8 @@ type history struct {
 }
 
 // Add registers a source of readings.
+// Sources count a BPF map every 30 s, or less often if it is large, and report the capacity 0
+// for one that the node does not use.
 func (m *Monitor) Add(source func() []api.ResourceUsage) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -24,6 +24,8 @@ const (
 	// the CA's fingerprint and the secret.
 	tokenPrefix = "cmn1."
 	// groupTokenPrefix starts a reusable one, which has its own name in the node's place.
+	// Its bearer gets a dead member's IP at once, but a member's name only if that member joined
+	// with such a token too, and has lost its IP to the bearer or been down for 30 s.
 	groupTokenPrefix = "cmn2."
 
 	secretSize      = 32

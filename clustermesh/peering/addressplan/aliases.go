@@ -3,6 +3,11 @@
 // It does no I/O.
 //
 // Describe what is in use in a [Plan], and call [Plan.Assign].
+//
+// Aliases avoid all clusters' CIDRs, node IPs and tunnel addresses, masquerade.exclude, and
+// the nodes' routes and connections. If a later one is the first for a peer's pods, their
+// traffic is dropped for some seconds. A node that later gets a subnet in a peer's real CIDR
+// does not serve the peer's cluster IPs there.
 package addressplan
 
 import (

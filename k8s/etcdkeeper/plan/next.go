@@ -31,6 +31,7 @@ type Step struct {
 	Index, Successor int
 	// Reason is for an Event, and empty for mere bookkeeping. Loss is true if
 	// acknowledged writes may be lost.
+	// A sole member that restarts by itself on an empty directory causes no Step.
 	Reason string
 	Loss   bool
 }

@@ -101,6 +101,7 @@ func New(ours, theirs Mesh, indirect bool) (plan Plan, all []string) {
 
 // chooseFollower chooses the smaller mesh, unless one of its clusters is down: that one
 // would return with keys that its peers no longer accept.
+// In a tie, it is the joiner's.
 func chooseFollower(ours, theirs Mesh) (follower, obstacle string) {
 	a, oursDown := ours.Down()
 	b, theirsDown := theirs.Down()

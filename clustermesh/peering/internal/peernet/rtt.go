@@ -33,6 +33,9 @@ func (n *Network) RTT(cluster string) time.Duration {
 }
 
 // Timeout returns the timeout of some round trips to a cluster.
+// An unknown RTT counts as 800 ms. A path probe adds 2 round trips to its 3 s, a watch on a
+// peer's etcd 8 to 4 s, troubleshoot 46 to 10 s, and disconnect 14. connect gives up on a
+// silent peer after 5 s, or 13 s with a transit address.
 func (n *Network) Timeout(cluster string, base time.Duration, trips int) time.Duration {
 	return rtt.Timeout(base, n.RTT(cluster), trips)
 }

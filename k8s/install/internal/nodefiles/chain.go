@@ -56,6 +56,8 @@ func (f Files) neverJoined() bool {
 
 // JoinChain puts a staged plugin in the chain. It is idempotent, and fails if the
 // plugin has been uninstalled.
+// The chain follows changes to the original configuration, and keeps plugins that others
+// append.
 func JoinChain(confDir string) error {
 	f := Files{Mode: naming.ModeChained, ConfDir: confDir}
 	switch {

@@ -15,6 +15,8 @@ import (
 
 // checkPorts rejects a port that the cluster's CNI plugin uses. Only one of the
 // two could bind it, so a reboot could take the node's pod network down.
+// It knows the ports of Calico, Flannel, Canal, Antrea and Cilium if it may read their
+// configuration, and the defaults of k3s, OVN-Kubernetes and Weave Net.
 func (pf Checker) checkPorts(ctx context.Context, o options.Options) error {
 	if o.Mode != options.ModeChained {
 		return nil
