@@ -18,9 +18,11 @@ import (
 // A part is one feature of the agent. Its first paragraph of fields has its
 // dependencies, which wire sets, and the others have its state.
 //
-// Start is the constructor. The dependencies are finished when it is called, and the
-// state is finished when it returns, so wire passes that on by value. A part never
-// refers to a later one: what it needs from one is a [callback].
+// Start is the constructor. The dependencies are finished when it is called, and the state
+// is finished when it returns, so wire passes that on by value. A part never refers to a
+// later one: what it needs from one is a [callback]. Before using one, try a second part
+// further down, as in xds.go, or an argument of a task that the later part starts, as in
+// history.go. probes.go shows a callback that is passed to require.
 type part interface {
 	// Start creates or restores the part's state, and registers its tasks,
 	// problems, metrics and API handlers with r. If it fails, it must release

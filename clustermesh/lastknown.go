@@ -142,8 +142,9 @@ func (f *Follower) describesCluster(value []byte) bool {
 	return err == nil && (identity.Channel{Cluster: f.Cluster, ID: f.ID}).CheckCluster(info) == nil
 }
 
-// dropUnconfirmed removes the restored gossip updates that neither gossip nor etcd
-// has repeated. They were withdrawn while no agent was running.
+// dropUnconfirmed removes the restored gossip updates that neither gossip nor etcd has
+// repeated. They were withdrawn while no agent was running. Their owners get 30 s to write
+// them to etcd.
 func (f *Follower) dropUnconfirmed(now time.Time) {
 	if f.confirmBy.IsZero() || now.Before(f.confirmBy) || !f.Store.Status().Connected {
 		return

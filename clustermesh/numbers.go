@@ -14,9 +14,10 @@ import (
 // ErrNumberTaken means that another node has reserved this node's number.
 var ErrNumberTaken = errors.New("node number is taken")
 
-// FreeNumber returns a node number that is not among the given reservations. It
-// is random, so that nodes that start together rarely collide, and a departed
-// node's number is rarely reused. The Publisher reserves it.
+// FreeNumber returns a node number that is not among the given reservations. It is random,
+// so that nodes that start together rarely collide, and a departed node's number is rarely
+// reused. The Publisher reserves it. A node can choose one while etcd is down, and restarts
+// with another in the rare conflict.
 func FreeNumber(cluster string, reserved []kvstore.Entry) (uint16, error) {
 	taken := make(map[string]bool, len(reserved))
 	for _, e := range reserved {

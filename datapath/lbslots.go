@@ -17,6 +17,11 @@ import (
 //     being changed is in a slot of the right kind. It may also be in a second
 //     slot, in which case restore uses the first, active before quarantined.
 //     The one backend that may be missing returns with the agent's targets.
+//
+// Session affinity stores a backend's ID and not its address, so one lookup shows whether
+// the backend still exists, belongs to the service and is active. Quarantining a backend
+// costs one extra write for that. Terminating backends are quarantined only while a ready
+// one exists, so no third state is needed.
 
 func slotKey[G int | uint8](service uint32, group G, index int) bpfSlotKey {
 	return bpfSlotKey{Service: service, Group: uint8(group), Index: uint32(index)}

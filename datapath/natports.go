@@ -27,9 +27,10 @@ const (
 	minNATPorts = 1024
 )
 
-// portsBeside returns the larger of the ranges below and above the ephemeral
-// ports, low to high. If both are too small, it returns the highest ports
-// despite the overlap.
+// portsBeside returns the larger of the ranges below and above the ephemeral ports, low to
+// high. If both are too small, it returns the highest ports despite the overlap. With
+// Linux's defaults, the range is 1024 to 32767. A port is reusable 10 s after both sides
+// have closed, or sooner if ports are scarce.
 func portsBeside(low, high uint16) portRange {
 	below := int(low) - firstUserPort
 	above := math.MaxUint16 - int(high)

@@ -67,8 +67,9 @@ func decodeClaim(key string, value []byte) (Address, error) {
 	return a, nil
 }
 
-// Supersedes reports whether a is a later claim than b to the same IP. The node
-// name breaks ties, so that all readers agree.
+// Supersedes reports whether a is a later claim than b to the same IP. The node name breaks
+// ties, so that all readers agree. The owner thus depends only on which claims exist, so
+// etcd and gossip may deliver them in any order.
 func (a *Address) Supersedes(b *Address) bool {
 	if a.Claimed != b.Claimed {
 		return a.Claimed > b.Claimed
@@ -76,9 +77,10 @@ func (a *Address) Supersedes(b *Address) bool {
 	return a.Node > b.Node
 }
 
-// NextClaim returns the timestamp for a pod that got its address at the given
-// time. It exceeds latest, the highest timestamp known for that address, so the
-// order does not depend on the nodes' clocks.
+// NextClaim returns the timestamp for a pod that got its address at the given time. It
+// exceeds latest, the highest timestamp known for that address, so the order does not
+// depend on the nodes' clocks. If the node has not yet seen the old claim and its clock is
+// behind, the address is unreachable until that claim is withdrawn.
 func NextClaim(at time.Time, latest uint64) uint64 {
 	return min(max(uint64(max(at.UnixNano(), 0)), latest+1), math.MaxInt64)
 }

@@ -23,8 +23,8 @@ type ClusterInfo struct {
 	// DeclaredCIDRs are the configured pod CIDRs of a cluster that is routed by
 	// address. Unlike PodCIDRs, they may have any size, and may change.
 	DeclaredCIDRs []netip.Prefix `json:"declaredCIDRs,omitempty"`
-	// ServiceCIDRs are the CIDRs for cluster IPs, at most one per address
-	// family.
+	// ServiceCIDRs are the CIDRs for cluster IPs, at most one per address family. The first is
+	// the default.
 	ServiceCIDRs []netip.Prefix `json:"serviceCIDRs"`
 	// Version is the Causeway version, for display.
 	Version string `json:"version"`
@@ -33,7 +33,8 @@ type ClusterInfo struct {
 	// Capabilities advertises to peers the features that all the cluster's
 	// nodes support.
 	Capabilities []string `json:"capabilities,omitempty"`
-	// VXLANPort is the UDP port of its tunnels; 0 if its agents do not announce it.
+	// VXLANPort is the UDP port of its tunnels; 0 if its agents do not announce it. Each node's
+	// entry has its own port, so clusters may differ.
 	VXLANPort uint16 `json:"vxlanPort,omitempty"`
 }
 
@@ -60,7 +61,10 @@ func DecodeCluster(key string, value []byte) (ClusterInfo, error) {
 	return c, nil
 }
 
-// CheckCluster validates c. It is used both before writing and after reading.
+// CheckCluster validates c. It is used both before writing and after reading. It allows 1
+// to 16 disjoint pod CIDRs (0 to MaxPodRanges if the cluster is routed by address), and up
+// to 64 capabilities. Each of those, like the version, has up to 64 letters, digits and
+// "-_.+".
 func CheckCluster(c ClusterInfo) error {
 	if err := validate.Name("cluster", c.Name); err != nil {
 		return err

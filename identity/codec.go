@@ -103,6 +103,10 @@ func EncodeNode(n Node) []byte {
 // complete, within limits and consistent with its key. Use Channel to check
 // that the source is authorized to publish it. Errors are suitable for showing
 // to users.
+//
+// A node has 1 to 16 disjoint pod CIDRs, of which the first has at least 8 addresses,
+// although agents write at most one per family. Its MTU is 576 to 65535, its instance has 1
+// to 64 letters, digits and "-_.+", and its tunnel keys differ in slot, port and key.
 func DecodeNode(key string, value []byte) (Node, error) {
 	n, err := decodeNode(key, value)
 	if err != nil {
@@ -274,9 +278,10 @@ func EncodeAddress(a Address) []byte {
 	})
 }
 
-// DecodeAddress decodes and validates the address stored under key, like
-// DecodeNode. The cluster name comes from the key and the cluster ID from the
-// identity. NodeAddress is left unset, to be filled in from the nodes table.
+// DecodeAddress decodes and validates the address stored under key, like DecodeNode. The
+// cluster name comes from the key and the cluster ID from the identity. NodeAddress is left
+// unset, to be filled in from the nodes table. A reserved identity is rejected, whereas a
+// malformed workload is only ignored.
 func DecodeAddress(key string, value []byte) (Address, error) {
 	a, err := decodeAddress(key, value)
 	if err != nil {

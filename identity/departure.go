@@ -10,7 +10,7 @@ import (
 // Departure states that a pod no longer has an IP.
 type Departure struct {
 	IP netip.Addr `json:"ip"`
-	// Pod is a checksum of "namespace/name", which keeps a node's list small.
+	// Pod is a checksum of "namespace/name", which keeps a node's list small. It is the CRC-32.
 	Pod uint32 `json:"pod"`
 }
 
@@ -22,9 +22,9 @@ func DepartureOf(endpoint string, ip netip.Addr) Departure {
 // NodeMarker is the value at a node's SyncedKey.
 type NodeMarker struct {
 	Heartbeat
-	// Departed lists the former pods that EndpointSlices may still name. Only a node
-	// in chained mode has it, because a pod without an address entry may be running
-	// there. Peers do not need it.
+	// Departed lists the former pods that EndpointSlices may still name. Only a node in chained
+	// mode has it, because a pod without an address entry may be running there. Peers do not
+	// need it. It has at most 512 entries.
 	Departed []Departure `json:"departed,omitempty"`
 }
 

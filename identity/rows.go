@@ -57,8 +57,8 @@ type Node struct {
 	// path. Pods' packets to it stay in the tunnel, because they may belong to
 	// connections that were encrypted until then.
 	FormerAddress netip.Addr `json:"formerAddress,omitzero"`
-	// PublicAddress is the IP that 1:1 NAT maps to the node, if any. Only
-	// WireGuard sends to it, and it is never routed.
+	// PublicAddress is the IP that 1:1 NAT maps to the node, if any. Only WireGuard sends to
+	// it, and it is never routed. It has the family of Address.
 	PublicAddress netip.Addr `json:"publicAddress,omitzero"`
 	// OtherAddress is the node's IP in the other address family, if any. It is
 	// set only for nodes in the local cluster: no tunnel terminates there to
@@ -134,7 +134,8 @@ type Node struct {
 	SecondaryIPs []netip.Addr `json:"secondaryIPs,omitempty"`
 	// Locality is the node's region and zone, as far as they are known.
 	Locality Locality `json:"locality,omitzero"`
-	// ClusterLabels are from the agent's configuration; see [Node.AnnouncedLabels].
+	// ClusterLabels are from the agent's configuration; see [Node.AnnouncedLabels]. They are
+	// stored as "a=1,b=2".
 	ClusterLabels clusterlabels.ClusterLabels `json:"clusterLabels,omitempty"`
 
 	// Only 0.6.0 reads these flags. Every supported agent sets them; see agent/skew06.go.

@@ -121,11 +121,12 @@ func (n *Node) TunnelAddress(slot uint8) netip.Addr {
 // CIDR, because only 27 bits are available to distinguish nodes.
 const MinChainedIPv4 = 27
 
-// chainedTunnelAddress derives a tunnel address from the node's pod CIDR, which
-// makes it unique. An IPv4 address is in the reserved 240.0.0.0/4 (RFC 1112,
-// section 4), and consists of the CIDR's first 27 bits and the slot. An IPv6
-// address is near the end of the CIDR, which is too large for pod allocation to
-// reach it.
+// chainedTunnelAddress derives a tunnel address from the node's pod CIDR, which makes it
+// unique. An IPv4 address is in the reserved 240.0.0.0/4 (RFC 1112, section 4), and
+// consists of the CIDR's first 27 bits and the slot. An IPv6 address is near the end of the
+// CIDR, which is too large for pod allocation to reach it. For example, 10.1.1.0/24 gives
+// 240.160.16.16 and 240.160.16.17, and an IPv6 CIDR its second and third address from the
+// end.
 func chainedTunnelAddress(pods netip.Prefix, slot uint8) netip.Addr {
 	if pods.Addr().Is4() {
 		if pods.Bits() > MinChainedIPv4 {

@@ -11,9 +11,9 @@ import (
 	"causeway/internal/iprange"
 )
 
-// ControlSettings is a sorted JSON list of [ControlSetting]. A published list that
-// would be too long is replaced by its digest, and then only an equal one is strict
-// enough. It is a string to keep ports comparable.
+// ControlSettings is a sorted JSON list of [ControlSetting]. A published list that would be
+// too long is replaced by its digest, and then only an equal one is strict enough. It is a
+// string to keep ports comparable. A digest starts with "sha256:".
 type ControlSettings string
 
 // maxControlSettings limits the published settings of a service, in bytes.

@@ -33,15 +33,15 @@ type ServicePort struct {
 	Name     string      `json:"name,omitempty"`
 	Protocol l4.Protocol `json:"protocol"`
 	Port     uint16      `json:"port"`
-	// TargetPort is the port of the selected backends. It is 0 for a named port,
-	// whose number comes from the slices.
+	// TargetPort is the port of the selected backends. It is 0 for a named port, whose number
+	// comes from the slices. Nodes that select backends by label publish none for such a port.
 	TargetPort uint16 `json:"targetPort,omitempty"`
 	// NodePort is served on the node IPs of the declaring cluster only; 0 means none.
 	NodePort uint16 `json:"nodePort,omitempty"`
 	// NodeAddress restricts NodePort to one IP, or to one family if it is 0.0.0.0
 	// or ::. The zero value means all IPs. Only host ports set it.
 	NodeAddress netip.Addr `json:"nodeAddress,omitzero"`
-	// AppProtocol is the unparsed value from the manifest.
+	// AppProtocol is the unparsed value from the manifest. It has at most 317 bytes.
 	AppProtocol string `json:"appProtocol,omitempty"`
 	// Controls are the access controls that peers must have to use the port's
 	// backends; see [Service.WithControls].
@@ -76,8 +76,8 @@ type Service struct {
 	// ExternalIPs holds the load balancer IPs and Kubernetes external IPs. Only
 	// the declaring cluster's nodes serve them.
 	ExternalIPs []netip.Addr `json:"externalIPs,omitempty"`
-	// RestrictedIPs are the ExternalIPs that accept external clients only from
-	// SourceRanges: load balancer IPs with loadBalancerSourceRanges.
+	// RestrictedIPs are the ExternalIPs that accept external clients only from SourceRanges:
+	// load balancer IPs with loadBalancerSourceRanges. Without any range, they accept none.
 	RestrictedIPs []netip.Addr   `json:"restrictedIPs,omitempty"`
 	SourceRanges  []netip.Prefix `json:"sourceRanges,omitempty"`
 	// Unexposed are the addresses that its annotations exclude, and that kube-proxy would
@@ -89,8 +89,8 @@ type Service struct {
 	// ExternalLocal does the same for external clients (externalTrafficPolicy
 	// Local), and preserves their source IP.
 	ExternalLocal bool `json:"externalLocal,omitempty"`
-	// HealthCheckNodePort is the HTTP port on which load balancers check whether
-	// a node has backends; 0 means none.
+	// HealthCheckNodePort is the HTTP port on which load balancers check whether a node has
+	// backends; 0 means none. It must differ from every TCP node port.
 	HealthCheckNodePort uint16 `json:"healthCheckNodePort,omitempty"`
 	// SessionAffinity is how long a client keeps its backend after its last
 	// connection, in seconds; 0 disables it.
@@ -171,8 +171,9 @@ func ByAddress(backends []Backend) iter.Seq[[]Backend] {
 	}
 }
 
-// PortKey identifies a service port and address family across the mesh. A
-// frontend selects its backends by this key.
+// PortKey identifies a service port and address family across the mesh. A frontend selects
+// its backends by this key. It thus finds only backends of its own family, without family
+// logic in tables or maps. A dual-stack pod costs as much as two backends.
 type PortKey struct {
 	Service  Name        `json:"service"`
 	Port     string      `json:"port"` // the port's name, or its number if it has none

@@ -41,8 +41,8 @@ type SliceBackend struct {
 	Endpoint string     `json:"endpoint,omitempty"` // "namespace/name"
 	// Real is as in [Backend]. It is not stored, because etcd holds no alias IPs.
 	Real netip.Addr `json:"-"`
-	// Node is the backend's node, if any, in a cluster-owned slice. Backends in a
-	// node-owned slice are on the owning node.
+	// Node is the backend's node, if any, in a cluster-owned slice. Backends in a node-owned
+	// slice are on the owning node. It lets readers quarantine the backends on a failed node.
 	Node string `json:"node,omitempty"`
 	// Terminating and Hostname are as in [Backend].
 	Terminating bool   `json:"terminating,omitempty"`

@@ -36,6 +36,11 @@ const agePolicy = `{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadat
 
 // Ager fills a node's connection tables with finished connections, as weeks of use
 // would. The machine of the cluster's etcd serves as the external host.
+//
+// Connections with several packets last longer than a jiffy, because an LRU map first
+// evicts the entries that were never looked up again. With tables of the default size, the
+// changing DNS answers exceed the client's share of fqdn-addresses, which status reports.
+// Node ports are written to etcd as an exporter would, and omitted in chained mode.
 type Ager struct {
 	bed      *Bed
 	cluster  *ClusterState

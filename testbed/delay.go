@@ -11,6 +11,11 @@ import (
 )
 
 // Delay is the distance between two clusters or nodes.
+//
+// Partitions, MTU limits and loss act before the delay. ARP, neighbor discovery and the
+// external network are not delayed. Packets keep their order, so a busy link tends to the
+// upper end of its jitter, but new ones can overtake those in flight when a delay is
+// removed.
 type Delay struct {
 	// A and B are each a cluster (its nodes and etcd) or CLUSTER/NODE.
 	A string `json:"a"`

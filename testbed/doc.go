@@ -14,4 +14,11 @@
 //
 // Several processes may operate on one test-bed concurrently. Lock order: the
 // operation lock (lock.go), then the state lock.
+//
+// With Kubernetes, each cluster gets a new CA. Kubelets have Node authorization and
+// NodeRestriction, anonymous access is limited to health checks, and no secrets appear in
+// arguments or logs. Leader election is off, and the MCS-API CRDs are preinstalled. Each
+// node's default route uses eth1, on the external network, and pods' traffic to the API
+// server is masqueraded. Only the forwarder for kubectl is in the host's network namespace,
+// and no traffic leaves the machine.
 package testbed

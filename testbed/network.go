@@ -36,13 +36,15 @@ const (
 	// NetworkChained uses the reference CNI plugins bridge, host-local, portmap and
 	// bandwidth. Nodes run kube-proxy and have routes to each other's pods.
 	NetworkChained Network = "chained"
-	// NetworkAWS runs the real Amazon VPC CNI plugin, as on EKS.
+	// NetworkAWS runs the real Amazon VPC CNI plugin, as on EKS. Its daemon that talks to EC2
+	// is replaced by thirdparty/awscni, and instance metadata is disabled.
 	NetworkAWS Network = "aws"
 	// NetworkAzure models Azure CNI with pods in the nodes' subnet, as on AKS.
 	NetworkAzure Network = "azure"
 	// NetworkAzureOverlay models Azure CNI Overlay.
 	NetworkAzureOverlay Network = "azure-overlay"
-	// NetworkCalico models Calico with its own IPAM and VXLAN.
+	// NetworkCalico models Calico with its own IPAM and VXLAN. The real one's Go module does
+	// not build without github.com/projectcalico/api, which it omits.
 	NetworkCalico Network = "calico"
 )
 

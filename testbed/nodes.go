@@ -46,9 +46,11 @@ func ParseTaint(text string) (Taint, error) {
 	return Taint{Key: key, Value: value, Effect: effect}, nil
 }
 
-// Add starts an empty node with a name and addresses that the cluster has never
-// used, and returns its name. It waits until the kubelet has reported the node's
-// status and the test-bed's agent, if any, responds. The node may not be Ready.
+// Add starts an empty node with a name and addresses that the cluster has never used, and
+// returns its name. It waits until the kubelet has reported the node's status and the
+// test-bed's agent, if any, responds. The node may not be Ready. The cluster's faults apply
+// to it, whereas a node's own are removed with that node. Behind NAT, it becomes a transit
+// node if fewer than two remain, which restarts the load balancer.
 func (p NodePool) Add(ctx context.Context, cluster string, o NodeOptions) (name string, err error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, startTimeout,
 		fmt.Errorf("the new node did not start within %v", startTimeout))

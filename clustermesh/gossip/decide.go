@@ -171,8 +171,10 @@ type reachability struct {
 	RTT time.Duration
 }
 
-// joinRTTs is the number of round trips allowed for joining the mesh pool or
-// setting up a tunnel, including some that are lost.
+// joinRTTs is the number of round trips allowed for joining the mesh pool or setting up a
+// tunnel, including some that are lost. A cluster that has never responded gets
+// ClusterStart (6 s) plus these, and one without a member in the mesh pool is
+// control-plane-down after 3 s plus these.
 const joinRTTs = 10
 
 // decideCluster returns a speaker's vote on a cluster. The state of the

@@ -44,6 +44,11 @@ type Profile struct {
 // members) to 0.7 s (5,000), its datapath is probed (detector.go). Since
 // memberlist's result only triggers that check, probing can be aggressive: a
 // false positive costs a few datapath probes.
+//
+// An interval of 200 ms and a retransmit multiplier of 4 would halve the packet rate. But
+// in simulation, a failure among 5,000 nodes then takes 3.3 s in one cluster, and 7.5 s in
+// 255, where one update in ten misses a node. A suspicion multiplier of 1 gains nothing up
+// to 5,000 nodes, and causes two false suspicions per node and hour at 5% loss.
 func ClusterProfile() Profile {
 	return Profile{
 		ProbeInterval: 100 * time.Millisecond, ProbeTimeout: 40 * time.Millisecond, SuspicionMult: 2,

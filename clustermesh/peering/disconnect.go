@@ -16,7 +16,8 @@ import (
 )
 
 const (
-	// notifyTimeout is how long a nearby peer has to acknowledge a disconnect.
+	// notifyTimeout is how long a nearby peer has to acknowledge a disconnect. One with node
+	// credentials has twice as long.
 	notifyTimeout = 400 * time.Millisecond
 	// cleanupTimeout limits the wait for this node to remove a peer's state. Removal
 	// continues in the background after a timeout. It must be long enough for a

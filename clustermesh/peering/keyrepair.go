@@ -13,8 +13,9 @@ import (
 	"causeway/internal/wait/rtt"
 )
 
-// Repair compares the gossip keys with a peer's, and sends this cluster's if they
-// are newer. Agents of both clusters call it while gossip between them is down.
+// Repair compares the gossip keys with a peer's, and sends this cluster's if they are
+// newer. Agents of both clusters call it while gossip between them is down. They do so
+// every 3 s, and the keys are sent even if other clusters are down.
 func (g GossipKeys) Repair(ctx context.Context, peer string) error {
 	return g.role.repairKeys(ctx, peer)
 }

@@ -33,7 +33,8 @@ type declaredMark struct {
 	// Path is the declared path that the connection last satisfied. It reveals an
 	// edit that only widens the choice, such as from transit-tcp to transit.
 	Path records.PathChoice `json:"path,omitempty"`
-	// UID, Created and Epoch are those of the declaration's Origin. They may be empty.
+	// UID, Created and Epoch are those of the declaration's Origin. They may be empty. On
+	// Kubernetes, the epoch is the UID of the Peering's CRD.
 	UID     string    `json:"uid,omitempty"`
 	Created time.Time `json:"created,omitzero"`
 	Epoch   string    `json:"epoch,omitempty"`

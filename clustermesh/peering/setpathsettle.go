@@ -97,9 +97,10 @@ func (c *pathChanger) settle(ctx context.Context, p records.Peer) error {
 	return c.follow(ctx, p, state)
 }
 
-// settleAlone covers a peer that has lost its etcd or CA holder during the commit, and
-// may be on the other path. If no packets pass, this cluster switches once. It keeps
-// the change, so that it follows the peer when that responds again.
+// settleAlone covers a peer that has lost its etcd or CA holder during the commit, and may
+// be on the other path. If no packets pass, this cluster switches once. It keeps the
+// change, so that it follows the peer when that responds again. A committed initiator thus
+// returns to the old path, and a verified responder takes the new one.
 func (c *pathChanger) settleAlone(ctx context.Context, p records.Peer) error {
 	inDoubt := records.PhaseVerified
 	next := records.PhaseCommitted

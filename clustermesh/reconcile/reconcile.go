@@ -3,6 +3,13 @@
 //
 // It runs one loop per target, which reads one table and retries failures. It
 // must not depend on a target's contents or the meaning of rows.
+//
+// The loop has the contract of StateDB's reconciler, which would require its dependency
+// injection framework. A row's status is not a table write, or each change would be written
+// twice and wake every watcher twice. Code that needs the status subscribes to it. The
+// address and target reconcilers apply this node's pending rows after every 1,024 others,
+// and prune only while the maps hold the previous agent's entries, because a prune reads
+// the whole table.
 package reconcile
 
 import (

@@ -19,8 +19,9 @@ var bulky = []string{
 // perFlow is within bulky, but runs for each flow record. Without inlining, it would allocate.
 const perFlow = "causeway/agent/internal/flowmetrics"
 
-// Tag omits Envoy's message validators, as releases do. A -tags argument replaces the
-// one in GOFLAGS, so it must repeat this.
+// Tag omits Envoy's message validators, as releases do. A -tags argument replaces the one
+// in GOFLAGS, so it must repeat this. The validators are 4.5 MB that only tests call, and
+// the linker would keep them, because etcd and gRPC use templates.
 const Tag = "disable_pgv"
 
 // ImageTags build the container image's binary, which omits the test-bed. The tag "image"

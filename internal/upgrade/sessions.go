@@ -7,7 +7,7 @@ import (
 
 // RouteSessions converts the sessionPersistence of an HTTPRoute or GRPCRoute, or of a list
 // of them, from the form of Gateway API 1.6 to that of 1.7. Besides stored routes, files
-// and the CRDs of 1.6 have the older form.
+// and the CRDs of 1.6 have the older form. The previous release also reads the result.
 func RouteSessions(data []byte) []byte {
 	if !bytes.Contains(data, []byte(`"sessionPersistence"`)) || !json.Valid(data) {
 		return data

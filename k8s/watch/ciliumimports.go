@@ -23,7 +23,9 @@ import (
 // to peers, so that clusters can change the writer in any order, without a gap.
 //
 // Cilium's derived Services are taken over like any global Service. They stay for the
-// clients that know their IPs, with the local backends of Causeway's.
+// clients that know their IPs, with the local backends of Causeway's. An adopted import
+// changes its IP, because Kubernetes cannot move a cluster IP between Services without a
+// gap.
 
 // CiliumEnables reports whether a Boolean setting of Cilium is on. config is its
 // ConfigMap's data, and pod the spec of a component, which takes precedence.

@@ -54,11 +54,11 @@ func newRecorder(s *Source) *recorder {
 	return &recorder{s: s, queue: make(chan *corev1.Event, maxEvents), sent: map[string]time.Time{}}
 }
 
-// Event records an Event on a Service, visible in "kubectl describe service",
-// and returns immediately. It skips duplicates within an hour and Services that
-// do not exist in Kubernetes. For a Service derived from a ServiceImport, the
-// Event goes to the local ServiceExport, if any, because only its owner can act
-// on it.
+// Event records an Event on a Service, visible in "kubectl describe service", and returns
+// immediately. It skips duplicates within an hour and Services that do not exist in
+// Kubernetes. For a Service derived from a ServiceImport, the Event goes to the local
+// ServiceExport, if any, because only its owner can act on it. An Event is named by its
+// content, so all nodes write the same one.
 func (s *Source) Event(service lb.Name, kind EventKind, reason, message string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

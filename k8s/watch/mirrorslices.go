@@ -53,10 +53,10 @@ type mirrorEndpoint struct {
 	object string
 }
 
-// mirrorSlices returns a service's mirrored EndpointSlices by name. There is one
-// per stored slice, family and set of ports, so each has at most 100 endpoints, and
-// an endpoint never moves when others change. The Service owns them, so they are
-// deleted with it.
+// mirrorSlices returns a service's mirrored EndpointSlices by name. There is one per stored
+// slice, family and set of ports, so each has at most 100 endpoints, and an endpoint never
+// moves when others change. The Service owns them, so they are deleted with it. Each is
+// named SERVICE-CLUSTER-HASH.
 func mirrorSlices(of mirrorOwner, endpoints []mirrorEndpoint) map[string]*discoveryv1.EndpointSlice {
 	out := map[string]*discoveryv1.EndpointSlice{}
 	slices.SortFunc(endpoints, func(a, b mirrorEndpoint) int { return a.Address.Compare(b.Address) })

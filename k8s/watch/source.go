@@ -35,9 +35,9 @@ import (
 // retained during an API server outage, and missed deletions are applied
 // afterwards.
 //
-// Each kind has a client-go reflector, which lists, watches and relists when the
-// watch expires. Objects are not cached: Source keeps only the rows and enough
-// metadata to find each object's rows.
+// Each kind has a client-go reflector, which lists, watches and relists when the watch
+// expires. Objects are not cached: Source keeps only the rows and enough metadata to find
+// each object's rows. An informer cache would add about 6 MB per 10,000 endpoints.
 type Source struct {
 	cfg    k8s.Config
 	server string

@@ -10,8 +10,9 @@ import (
 	"causeway/kvstore/internal/protocol"
 )
 
-// All agents of a cluster notice an etcd restart at the same moment. They spread
-// their reaction over a time that grows with their number.
+// All agents of a cluster notice an etcd restart at the same moment. They spread their
+// reaction over a time that grows with their number. The embedded etcd also reads at most 8
+// pages at a time for local clients, and 8 for peers.
 const (
 	// smallCluster is the number of nodes up to which nothing is delayed.
 	smallCluster = 16

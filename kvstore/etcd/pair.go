@@ -41,7 +41,8 @@ const (
 	// from codes.Unavailable, which means that the proxy cannot be reached.
 	codeEtcdDown = codes.FailedPrecondition
 
-	// maxLag is how long a proxy may be behind the other one, with a nearby etcd.
+	// maxLag is how long a proxy may be behind the other one, with a nearby etcd. Eight RTTs
+	// are added for a distant one.
 	maxLag = 2 * time.Second
 	// lagGrace is how long a client then still waits for it in all, because the
 	// client may have been the slow one.

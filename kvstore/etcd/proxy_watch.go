@@ -18,8 +18,10 @@ import (
 	"causeway/kvstore"
 )
 
-// Watch implements pb.WatchServer, for one watch per stream. It reads only the
-// first request, so a client cancels its watch by closing the stream.
+// Watch implements pb.WatchServer, for one watch per stream. It reads only the first
+// request, so a client cancels its watch by closing the stream. The watch needs a prefix
+// under Prefix and a positive start_revision. It supports watch_id, filters and
+// progress_notify, but never returns prev_kv.
 func (p *proxyService) Watch(stream pb.Watch_WatchServer) error {
 	s, err := p.store(stream.Context())
 	if err != nil {

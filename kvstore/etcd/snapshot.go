@@ -41,9 +41,10 @@ func forwardedError(err error) error {
 	return status.Error(codes.Aborted, err.Error())
 }
 
-// snapshot is a proxy's compressed copy of Prefix at one revision, read from the
-// etcd as far as listings have needed it. With the history's events, it serves
-// listings at any later revision, so restarted agents do not list across the WAN.
+// snapshot is a proxy's compressed copy of Prefix at one revision, read from the etcd as
+// far as listings have needed it. With the history's events, it serves listings at any
+// later revision, so restarted agents do not list across the WAN. The peer's quota limits
+// its size.
 type snapshot struct {
 	revision int64
 	// sem is a lock for the fields below. It is also held while a page is fetched.

@@ -160,6 +160,9 @@ func (w *watch) backOff(ctx context.Context, pause time.Duration, err error) (ne
 // was compacted, quota was released, or etcd was replaced, which closes generation.
 // After other errors, such as a lost connection, it resumes from its revision. It
 // returns whether it ended because of released quota.
+//
+// An etcd counts as replaced if it has another cluster ID or a lower revision, or allows
+// access after denying it, because a rebuilt one may have passed the old revision.
 func (w *watch) follow(ctx context.Context, generation <-chan struct{}) (forQuota bool) {
 	ctx, cancel := context.WithCancel(clientv3.WithRequireLeader(ctx))
 	defer cancel()

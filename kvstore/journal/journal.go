@@ -9,6 +9,9 @@
 // A journal is a cache, so its methods return no errors. It removes its file
 // after any failure, so that a copy that has missed a change is never loaded.
 // The package does not interpret keys or values.
+//
+// bbolt would instead map the whole file, rewrite a path of pages per change, and not
+// detect damaged data pages.
 package journal
 
 import (

@@ -31,6 +31,10 @@ import (
 // A user's selection is derived from the keys at a revision, so all members agree
 // on it. Revisions at which it was different count as compacted: they cannot be
 // read, and a client that depends on one lists again.
+//
+// Counts, limits and sorting apply to the visible entries, so each page scans the rest of
+// its range. A deletion is sent if the previous value was visible. A put that hides an
+// entry is sent as a deletion, and one that reveals it as a creation followed by the put.
 type readFilter struct {
 	filter etcd.Filter
 	limits *limits

@@ -57,7 +57,8 @@ type Document struct {
 // Host is a host name in a [Document].
 type Host struct {
 	Name string `json:"name"`
-	// Ready is empty if the name has no Services.
+	// Ready is empty if the name has no Services. That counts as Local, and an unknown value as
+	// Partial.
 	Ready Readiness `json:"ready,omitempty"`
 	Split Split     `json:"split,omitzero"`
 	// Shortfall is the percentage of its clients that the cluster passes on, because a

@@ -40,7 +40,8 @@ var (
 )
 
 // soakBed has three distant clusters and a group of VMs. West is chained, and east has a
-// Gateway and a scope for north.
+// Gateway and a scope for north. The clusters are 80 ms apart, with WireGuard, per-node
+// credentials, lb-l7 and L7 policies.
 type soakBed struct {
 	*matrixBed
 	hosts   joinBed

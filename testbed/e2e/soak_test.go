@@ -34,6 +34,11 @@ const (
 
 // TestSoak runs many features together under churn, rotations and restarts; see
 // docs/develop/testing.md#soak-test.
+//
+// Of its Redis, PostgreSQL, WebSocket and gRPC sessions, a third are busy, a third rarely
+// used and a third idle, and only the gRPC server and the proxies send keepalives. It also
+// fails if more than 50 requests fail before they leave a broken version, or if they do not
+// return after its repair. The first third of a run is warm-up.
 func TestSoak(t *testing.T) {
 	testenv.Release(t, testenv.Applications)
 	testenv.Tools(t, "setpriv", "psql", "redis-cli", "redis-server")

@@ -5,9 +5,10 @@ import "time"
 // peersDelay lets the agent see the peers that were restored with the names.
 const peersDelay = time.Second
 
-// opening withholds the first names of an empty cluster until its peers are known.
-// A rebuilt cluster would otherwise answer with itself, perhaps without a backend.
-// Its server responds with SERVFAIL meanwhile, so resolvers ask another cluster's.
+// opening withholds the first names of an empty cluster until its peers are known. A
+// rebuilt cluster would otherwise answer with itself, perhaps without a backend. Its server
+// responds with SERVFAIL meanwhile, so resolvers ask another cluster's. That lasts 1 to
+// 15 s.
 type opening struct {
 	open bool
 	// namedAt is when the cluster was first seen to have a name.

@@ -36,8 +36,10 @@ const (
 // errDeposed means that the agent is no longer the publisher.
 var errDeposed = errors.New("the publisher's key was lost")
 
-// Publisher writes the cluster's documents while its agent is the elected one.
-// They are not leased, so they outlast every agent.
+// Publisher writes the cluster's documents while its agent is the elected one. They are not
+// leased, so they outlast every agent. An agent campaigns only once it knows all backends,
+// or it would publish every name as not ready. The restore of a backup with peers holds the
+// key until it ends.
 type Publisher struct {
 	cfg Config
 
@@ -163,8 +165,9 @@ func (p *Publisher) awaitLoss(ctx context.Context, held *kvstore.Held, value str
 	return errDeposed
 }
 
-// Retire removes what an earlier agent left, if global DNS has been disabled since:
-// its server and, unless another agent still publishes, the cluster's documents.
+// Retire removes what an earlier agent left, if global DNS has been disabled since: its
+// server and, unless another agent still publishes, the cluster's documents. It waits 10 s
+// before it deletes those.
 func Retire(ctx context.Context, cfg Config) {
 	if _, err := os.Stat(cfg.Dir); err != nil {
 		return

@@ -33,8 +33,9 @@ const (
 // errOutdated means that a server must be replaced now.
 var errOutdated = errors.New("the DNS server is of another build or address")
 
-// session reads the server's statuses, and feeds it once the records are complete.
-// An outdated server is not fed, but keeps answering until then.
+// session reads the server's statuses, and feeds it once the records are complete. An
+// outdated server is not fed, but keeps answering until then. A server is outdated if its
+// build or its listen addresses differ.
 func (f *Feed) session(ctx context.Context, outdated bool) error {
 	conn, err := new(net.Dialer).DialContext(ctx, "unix", globaldns.Socket(f.cfg.Dir))
 	if err != nil {

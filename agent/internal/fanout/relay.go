@@ -22,7 +22,9 @@ import (
 
 const relayTimeout = time.Minute
 
-// apiCall is a request to a node's local API.
+// apiCall is a read-only request to the local API of another node of this cluster, without
+// Kubernetes. The items of its response are the HTTP status, and then the parts of the
+// body.
 type apiCall struct {
 	Method string `json:"method"`
 	URI    string `json:"uri"`

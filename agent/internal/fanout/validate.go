@@ -67,8 +67,10 @@ func (o owner) hasIP(ip netip.Addr) bool {
 	return slices.ContainsFunc(o.ranges, func(p netip.Prefix) bool { return p.Contains(ip) }) || o.nodeIPs()[ip]
 }
 
-// validator filters one response from a peer. The peer may report only for its
-// own nodes, and only on its traffic with this cluster.
+// validator filters one response from a peer. The peer may report only for its own nodes,
+// and only on its traffic with this cluster. A record that it rejects, such as one dated
+// over a minute ahead, counts as lost in "validation". It removes an IP that is outside its
+// end's cluster.
 type validator struct {
 	req        request
 	matcher    *flow.Matcher

@@ -33,9 +33,11 @@ type request struct {
 	Operation operation     `json:"operation"`
 	Query     flow.Query    `json:"query,omitzero"`
 	Window    time.Duration `json:"window,omitempty"`
-	// Service makes a request for a graph return that Service's series instead of edges.
+	// Service makes a request for a graph return that Service's series instead of edges. They
+	// cover the last 15 minutes, and a peer gets only those to its own backends.
 	Service string `json:"service,omitempty"`
-	// Aliases are those that the reading peer has for the responding cluster.
+	// Aliases are those that the reading peer has for the responding cluster. They let IP
+	// filters match the reader's addresses.
 	Aliases identity.Aliases `json:"aliases,omitempty"`
 	// Node and For are valid only within a cluster. Node is the responder's name,
 	// and For is the peer on whose behalf the request is made.
@@ -91,8 +93,8 @@ const (
 
 var errStalled = errors.New("did not finish its response in time; narrow the query")
 
-// exchange encodes a request and decodes its response. delay extends the limits
-// for a distant responder.
+// exchange encodes a request and decodes its response. delay extends the limits for a
+// distant responder, by 14 RTTs. An item has at most 32 KiB.
 func exchange(
 	ctx context.Context, req request, delay time.Duration, yield func(message) error,
 	call func(context.Context, []byte, func([]byte) error) error,

@@ -66,8 +66,9 @@ const (
 // New returns a Gate.
 func New(cfg Config) *Gate { return &Gate{cfg: cfg, held: map[string]rejection{}} }
 
-// Admit returns nil if a pod may start unattached, and otherwise why it must
-// wait. shared is true if the caller knows of a policy from another cluster, or of a pod guard.
+// Admit returns nil if a pod may start unattached, and otherwise why it must wait. shared
+// is true if the caller knows of a policy from another cluster, or of a pod guard. It reads
+// the API server without a cache, since it is used only during outages.
 func (g *Gate) Admit(ctx context.Context, namespace, name, uid string, shared bool) error {
 	id := namespace + "/" + name
 	now := time.Now()

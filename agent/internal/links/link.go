@@ -26,7 +26,8 @@ const (
 	maxIdleInterval = 10 * time.Second
 	// echoNodes is the number of a peer's nodes that are probed in turn.
 	echoNodes = 2
-	// echoWindow is the number of recent echoes over which loss is computed.
+	// echoWindow is the number of recent echoes over which loss is computed. Those are round
+	// trips, so 2% in each direction shows as about 4%.
 	echoWindow = 60
 	// The data path counts as broken after silenceTimeout without a reply, or
 	// silenceIntervals intervals if that is longer, plus silenceRTTs round trips.

@@ -28,9 +28,11 @@ type flowProbe struct {
 	lost    int
 }
 
-// flowProbes finds the faults that affect only some flows of a path: an ACL for some
-// ports or pods, or a failed member of an ECMP group or a bond. A probe is repeated unchanged
-// until it is answered, so it keeps hitting the same fault, also after the fallback.
+// flowProbes finds the faults that affect only some flows of a path: an ACL for some ports
+// or pods, or a failed member of an ECMP group or a bond. A probe is repeated unchanged
+// until it is answered, so it keeps hitting the same fault, also after the fallback. A
+// probe has the source and ports of sampled traffic, or a random source in the pod CIDR, or
+// goes to an announced pod IP. The pod never sees it.
 type flowProbes struct {
 	// samples is a uniform choice of the seen ones since the last round.
 	samples []flowProbe

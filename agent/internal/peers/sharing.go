@@ -19,8 +19,9 @@ func sharedName(record records.Peer) string {
 	return fmt.Sprintf("%s/%x", record.Name(), sum[:8])
 }
 
-// Share chooses the nodes that watch each peer's etcd for the others. Call it
-// whenever the roster changes. Peers are not watched before the first call.
+// Share chooses the nodes that watch each peer's etcd for the others. Call it whenever the
+// roster changes. Peers are not watched before the first call. An agent that starts without
+// the local etcd takes the nodes from its journal, or else watches directly after 1 s.
 func (p *Peers) Share(roster *clustermesh.Roster) {
 	p.rosterMu.Lock()
 	p.roster = roster

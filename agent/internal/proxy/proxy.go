@@ -419,8 +419,8 @@ func (p *Proxies) reapIfDead(proc *process) string {
 	return fmt.Sprintf("it was killed because it did not respond for %s", timeout)
 }
 
-// recordExit records that a process has exited or was killed. One that had been
-// stable is replaced without backoff.
+// recordExit records that a process has exited or was killed. One that had been stable is
+// replaced without backoff. Otherwise restarts back off from 0.1 s to 10 s.
 func (p *Proxies) recordExit(proc *process, reason string, now time.Time) {
 	p.sockets.remove(proc.number)
 	p.lastFailure = reason

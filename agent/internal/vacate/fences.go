@@ -20,8 +20,9 @@ type Proxies interface {
 	Flush(context.Context) error
 }
 
-// Fences keep the proxies from connecting to IPs. They stand in for the removal of a
-// target that a proxy cannot be told of.
+// Fences keep the proxies from connecting to IPs. They stand in for the removal of a target
+// that a proxy cannot be told of. They apply to a proxy that is not current after 1 s,
+// whose connect() then fails.
 type Fences interface {
 	Add(netip.Addr) error
 	// AddInherited adds the IPs whose entries a prune would remove.

@@ -3,6 +3,10 @@
 // failure detection. A model covers all sizes. To validate it, real memberlist
 // instances run on an in-memory network, at sizes that fit on one machine. The
 // benchmarks print the results in docs/develop/gossip.md.
+//
+// Detection has three parts: the wait for the first probe, whose p99 is 0.46 s in a large
+// pool; the timeout of the datapath probes, to which memberlist's suspicion timeout adds
+// only from 8,000 members; and propagation, which takes 0.24 s with 5,000 members.
 package sim
 
 import (
@@ -23,6 +27,12 @@ import (
 
 // Options configures a simulation, which covers every combination of Nodes,
 // Clusters and Loss with at least MinPerCluster nodes per cluster.
+//
+// In the model, TCP retransmissions are too late to save a probe, state syncs are never
+// lost, and TCP and link headers are not counted. Lifeguard's local health awareness is
+// omitted, because a single failure rarely triggers it. Refuted suspicions circulate as
+// long as others, which slightly overstates false ones. Suspicion multipliers of 3 or more
+// are rejected.
 type Options struct {
 	Nodes    []int     // total nodes in the mesh, 3 to MaxNodes
 	Clusters []int     // 1 to MaxClusters

@@ -1,6 +1,7 @@
 // Package nodepoll asks a cluster's own nodes whether they have applied a peer's record,
 // which intents they have saved, and which networks they use. It asks them directly,
-// because the nodes that lag are those that cannot write to etcd.
+// because the nodes that lag are those that cannot write to etcd. A report in etcd would
+// also cost a write per node.
 package nodepoll
 
 import (

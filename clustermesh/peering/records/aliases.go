@@ -10,7 +10,8 @@ import (
 	"causeway/identity"
 )
 
-// SetAliases sets the record's aliases and their checksum.
+// SetAliases sets the record's aliases and their checksum, which is the first 8 bytes, in
+// hex, of the SHA-256 of the peer's name and aliases as JSON.
 func (p *Peer) SetAliases(aliases identity.Aliases) {
 	p.Aliases, p.AliasesSum = aliases, aliasesSum(p.Name(), aliases)
 }

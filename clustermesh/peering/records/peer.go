@@ -45,8 +45,8 @@ type Peer struct {
 	IDAlias identity.IDAlias `json:"idAlias,omitzero"`
 	// Since is when the peer entered its current state.
 	Since time.Time `json:"since"`
-	// StoreEndpoints lists the peer's etcd endpoints, and Endpoints its peering
-	// API endpoints (host:port).
+	// StoreEndpoints lists the peer's etcd endpoints, and Endpoints its peering API endpoints
+	// (host:port). On the transit path, they are the addresses that its own nodes use.
 	StoreEndpoints []string `json:"storeEndpoints"`
 	Endpoints      []string `json:"endpoints"`
 	// Path is how the clusters reach each other. It is empty for the direct path.
@@ -80,8 +80,9 @@ type Peer struct {
 	Isolated bool `json:"isolated,omitempty"`
 	// Doubted is true if the peer said that it runs 0.6.0, which gains it nothing; see [Peer.Limits06].
 	Doubted bool `json:"doubted,omitempty"`
-	// Scope is what this cluster exports to the peer and imports from it. The
-	// peer's own record has the scope of the other side.
+	// Scope is what this cluster exports to the peer and imports from it. The peer's own record
+	// has the scope of the other side. Each direction lists up to 256 namespaces, and an absent
+	// one means all.
 	Scope scope.Scope `json:"scope,omitzero"`
 	// Labels are those that this cluster has assigned to the peer.
 	Labels clusterlabels.ClusterLabels `json:"labels,omitempty"`
@@ -91,8 +92,9 @@ type Peer struct {
 	// Declared is true if a Peering resource manages the connection. It only selects
 	// the advice in messages.
 	Declared bool `json:"declared,omitempty"`
-	// Aliases covers the peer's CIDRs that cannot be used here as they are.
-	// AliasesSum is a checksum showing that an agent allocated them.
+	// Aliases covers the peer's CIDRs that cannot be used here as they are. AliasesSum is a
+	// checksum showing that an agent allocated them. There are at most 64 aliases, or 320 for a
+	// peer that is routed by address.
 	Aliases    identity.Aliases `json:"aliases,omitempty"`
 	AliasesSum string           `json:"aliasesSum,omitempty"`
 	// RealIPs is not in the checksum.
@@ -111,7 +113,8 @@ type Peer struct {
 	// Exposed is when a node that knows Key was revoked. It is cleared once the
 	// peer has replaced the certificate and its user.
 	Exposed time.Time `json:"exposed,omitzero"`
-	// Seal authenticates the record when an agent returns its copy.
+	// Seal authenticates the record when an agent returns its copy. It is an HMAC-SHA256, keyed
+	// from the CA key, of the fields that grant access.
 	Seal string `json:"seal,omitempty"`
 }
 

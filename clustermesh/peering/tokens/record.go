@@ -16,8 +16,9 @@ import (
 // KeyPrefix has the record of each token.
 const KeyPrefix = kvstore.PrivatePrefix + "tokens/"
 
-// Record is a token's stored metadata. It cannot be used in place of the
-// token.
+// Record is a token's stored metadata. It cannot be used in place of the token. It is
+// hidden an hour after its use or expiry, and deleted when the next token is created. At
+// most 256 are stored.
 type Record struct {
 	ID      string    `json:"id"`
 	Created time.Time `json:"created"`

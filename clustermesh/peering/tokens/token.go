@@ -153,7 +153,8 @@ var (
 
 var tokenVersion = regexp.MustCompile(`^cm[0-9]{1,3}\.`)
 
-// Parse decodes a token. Errors never contain the secret.
+// Parse decodes a token. Errors never contain the secret. It ignores whitespace around the
+// token, but not within it.
 func Parse(text string) (Token, error) {
 	text = strings.TrimSpace(text)
 	payload, ours := strings.CutPrefix(text, Prefix)

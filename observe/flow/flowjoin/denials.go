@@ -15,8 +15,9 @@ import (
 )
 
 // A request that a backend's policy denies has a record at each end, if a proxy or a
-// gateway has sent it. The sender's has the client and the Service, and the backend's
-// the verdict and the policy. This file joins the two.
+// gateway has sent it. The sender's has the client and the Service, and the backend's the
+// verdict and the policy. This file joins the two. The sender's proxy recognizes such a
+// denial by the Proxy-Status header.
 
 // denialGap is the most time between the two records, by their nodes' clocks.
 const denialGap = 2 * time.Second

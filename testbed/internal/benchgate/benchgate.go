@@ -12,8 +12,10 @@ import (
 type Gate struct {
 	Recorded float64 // 0 if there is no recorded figure
 	Target   float64 // 0 if there is no target
-	// Tolerance is the fraction of Recorded by which a result may be worse. It
-	// covers the variation between runs and machines.
+	// Tolerance is the fraction of Recorded by which a result may be worse. It covers the
+	// variation between runs and machines. It is 0.1 for throughput, 0.15 for ratios to Cilium,
+	// 0.25 for transit and the proxies' costs, and 1 for p99 latencies that depend on the
+	// machine.
 	Tolerance     float64
 	LowerIsBetter bool
 }

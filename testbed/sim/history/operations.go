@@ -35,6 +35,13 @@ var (
 	}
 )
 
+// operations has the commands, and then the faults. Some faults put other pods on a
+// Service's IPs. After "reboot", a node's pods keep their names and swap their IPs.
+// "power-cut" does that to a whole cluster, of which etcd and the named node return, with
+// stalled EndpointSlices. "replace-pods" gives the freed IPs to new pods at once. Others
+// keep a node from learning of it until "heal": "stall-slices" freezes the EndpointSlices
+// of north, which otherwise lag by 0.5 s, and "slow" makes each write of a reconciler take
+// 20 ms.
 var operations = []operation{
 	{name: "policy", weight: 9, args: [][]string{namespaces, {"deny", "deny", "allow", "delete"}}, command: setPolicy},
 	{name: "control", weight: 9, args: [][]string{namespaces, {"on", "on", "off"}}, command: setControl},

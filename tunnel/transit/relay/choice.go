@@ -20,6 +20,10 @@ const mbit = 125_000
 const (
 	// A comparison runs at headroom times the current rate, within these limits.
 	// It is skipped if that is not at least twice the current rate.
+	//
+	// The limits are 4 and 25 Mbit/s. To be avoided, UDP must also lose four times what TCP
+	// lost, and it returns below 1.5 times that. TCP's loss is its retransmissions or, if
+	// higher, the round trips with segments out of order.
 	headroom                 = 3
 	minTestRate, maxTestRate = 4 * mbit, 25 * mbit
 	// lightTestRate is for heavy loss on a link that has no such headroom.

@@ -17,8 +17,9 @@ const (
 	idleProbe    = time.Second
 	// busyFor is how long a peer counts as in use after a packet.
 	busyFor = standbyProbe + 2*tick
-	// downAfter is how many ticks beyond two round trips a path may be silent.
-	// Traffic then moves before TCP's second retransmission, at about 0.6 s.
+	// downAfter is how many ticks beyond two round trips a path may be silent. Traffic then
+	// moves before TCP's second retransmission, at about 0.6 s. A path over TCP gets four round
+	// trips.
 	downAfter = 5
 	// upAfter is how many responses without a gap bring a path back, so that a
 	// lossy one does not keep attracting traffic.

@@ -16,9 +16,10 @@ import (
 	"causeway/tunnel/transit/internal/privileged"
 )
 
-// RunUnprivileged is [Run] as the user [transit.UID], without capabilities. It
-// executes the program again with the same arguments, which must lead to the
-// same call. It opens no port unless it has dropped all privileges.
+// RunUnprivileged is [Run] as the user [transit.UID], without capabilities. It executes the
+// program again with the same arguments, which must lead to the same call. It opens no port
+// unless it has dropped all privileges. The second execution is needed because a build with
+// cgo cannot change the capabilities of all threads.
 func RunUnprivileged(ctx context.Context, dir string, log *slog.Logger) error {
 	// The directories above dir may be closed to that user.
 	const here = "."

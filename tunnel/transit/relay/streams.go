@@ -193,8 +193,8 @@ func openStream(ctx context.Context, links []*path, rtt time.Duration, request w
 	})
 }
 
-// streamLinks returns the links for streams in random order, starting with
-// those to transit nodes that respond to probes.
+// streamLinks returns the links for streams in random order, starting with those to transit
+// nodes that respond to probes. A stream is tried on the next after 100 ms plus 1.5 RTTs.
 func (p *peer) streamLinks() []*path {
 	links := *p.links.Load()
 	var alive, others []*path

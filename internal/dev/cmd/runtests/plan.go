@@ -12,8 +12,10 @@ import (
 
 const e2e = "testbed/e2e"
 
-// A step is one run of go test, or one task. Steps never overlap: on a small
-// machine that would save little time, and starve API servers of CPU.
+// A step is one run of go test, or one task. Steps never overlap: on a small machine that
+// would save little time, and starve API servers of CPU. A step of the merge tier runs two
+// test-beds at a time, and tests that start their own Kubernetes share a budget of six
+// nodes and control planes per CPU.
 type step struct {
 	name   string
 	tier   testenv.Tier
