@@ -24,22 +24,24 @@ type ID string
 
 // Kinds of cause. docs/use/troubleshooting.md lists the evidence for each.
 const (
-	NotGlobal           ID = api.MismatchNotGlobal
-	NotShared           ID = api.MismatchNotShared
-	NotExported         ID = api.MismatchNotExported
-	OutOfScope          ID = api.MismatchScope
-	PortsDiffer         ID = api.MismatchPorts
-	NamespaceDiffers    ID = api.MismatchNamespace
-	IPFamilyDiffers     ID = api.MismatchIPFamily
-	ImportFailed        ID = "import-failed"
-	NotMirrored         ID = "not-mirrored"
-	NameNotResolved     ID = problem.Unresolved
-	RealIP              ID = "real-ip"
-	PeerAgentsDown      ID = "peer-agents-down"
-	NotApplied          ID = "not-applied"
-	NoBackend           ID = "no-backend"
-	BackendsWithheld    ID = problem.Withheld
-	WrongPort           ID = "wrong-port"
+	NotGlobal        ID = api.MismatchNotGlobal
+	NotShared        ID = api.MismatchNotShared
+	NotExported      ID = api.MismatchNotExported
+	OutOfScope       ID = api.MismatchScope
+	PortsDiffer      ID = api.MismatchPorts
+	NamespaceDiffers ID = api.MismatchNamespace
+	IPFamilyDiffers  ID = api.MismatchIPFamily
+	ImportFailed     ID = "import-failed"
+	NotMirrored      ID = "not-mirrored"
+	NameNotResolved  ID = problem.Unresolved
+	RealIP           ID = "real-ip"
+	PeerAgentsDown   ID = "peer-agents-down"
+	NotApplied       ID = "not-applied"
+	NoBackend        ID = "no-backend"
+	BackendsWithheld ID = problem.Withheld
+	WrongPort        ID = "wrong-port"
+	// PortClosed means that no backend is known to have ever accepted a connection, unlike
+	// BackendStopped.
 	PortClosed          ID = "port-closed"
 	BackendStopped      ID = "backend-stopped"
 	BackendSilent       ID = "backend-silent"
@@ -64,14 +66,15 @@ const (
 	TLSFailed           ID = "tls-failed"
 	ProxyRejected       ID = "proxy-rejected"
 	Dropped             ID = "dropped"
-	ForwardDropped      ID = "forward-dropped"
-	PacketsLost         ID = "packets-lost"
-	NodeUnreachable     ID = problem.Unreachable
-	NodeDown            ID = "node-down"
-	MTUBlackHole        ID = "mtu-black-hole"
-	MTUReduced          ID = problem.PathMTU
-	PeerDisconnected    ID = problem.Peer
-	Unknown             ID = "unknown"
+	// ForwardDropped is the FORWARD policy of iptables-legacy dropping a pod's external traffic.
+	ForwardDropped   ID = "forward-dropped"
+	PacketsLost      ID = "packets-lost"
+	NodeUnreachable  ID = problem.Unreachable
+	NodeDown         ID = "node-down"
+	MTUBlackHole     ID = "mtu-black-hole"
+	MTUReduced       ID = problem.PathMTU
+	PeerDisconnected ID = problem.Peer
+	Unknown          ID = "unknown"
 )
 
 // Impact is how much a cause matters now.
@@ -80,12 +83,15 @@ type Impact string
 // Impacts, from worst to least.
 const (
 	// Failing means that a live check fails, or that clients keep failing.
+	// They do if at least 3 and 5% of their attempts fail, or half of them.
 	Failing Impact = "failing"
 	// Degraded is a fault that is not known to make clients fail.
 	Degraded Impact = "degraded"
 	// Rare failures continue, but stay below [flow.Tally.Failing]'s threshold.
 	Rare Impact = "rare"
 	// Over means that the failures have stopped.
+	// The clients have had other results since, a test connection succeeds, or the last failure is
+	// over a minute old.
 	Over Impact = "over"
 )
 
