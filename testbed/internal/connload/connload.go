@@ -12,6 +12,7 @@ import (
 	"net/http"
 	"net/netip"
 	"sync"
+	"syscall"
 	"time"
 )
 
@@ -41,6 +42,9 @@ func Try(address netip.AddrPort) Attempt {
 	conn, err := dial(address)
 	a.Connect = time.Since(a.Began)
 	if err != nil {
+		// A refusal is ECONNREFUSED. A reset means that a backend had accepted the connection,
+		// and died before this process could look at the socket.
+		a.Connected = errors.Is(err, syscall.ECONNRESET)
 		a.Error = reason(err)
 		return a
 	}
