@@ -252,7 +252,8 @@ loadBalancer: {}
   # # Names of L3 interfaces, such as tailscale0, that serve node ports too; cni mode only.
   # l3Interfaces: ...
 
-# One port for peers that cannot reach this cluster's nodes; see docs/use/networks.md#clusters-behind-nat.
+# One port for peers that cannot reach this cluster's nodes; see
+# docs/use/networks.md#clusters-behind-nat.
 transit:
   # Type of the Service causeway-transit: LoadBalancer or NodePort. In Helm, empty means off.
   service: ""
@@ -434,7 +435,8 @@ clustersetDNS:
   # Cluster IP of that server (default: Kubernetes picks one).
   clusterIP: ""
 
-# Authoritative DNS for names that several clusters serve; see docs/use/load-balancers.md#global-dns.
+# Authoritative DNS for names that several clusters serve; see
+# docs/use/load-balancers.md#global-dns.
 globalDNS:
   # Serve these DNS zones, such as global.example.com; empty disables global DNS.
   zones: []
@@ -461,8 +463,8 @@ globalDNS:
   # Do not check the zones' delegation.
   skipDelegationCheck: false
 
-# A web UI that teams share; see docs/use/flows.md#shared-ui. Unless you allow a source, only
-# kubectl port-forward reaches it.
+# A web UI that teams share; see docs/use/flows.md#shared-ui. Unless you allow a source,
+# only kubectl port-forward reaches it.
 ui:
   # Run the shared web UI in the cluster; ui.enabled=false removes it.
   enabled: false

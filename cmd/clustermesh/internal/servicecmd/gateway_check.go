@@ -41,7 +41,7 @@ nothing, and needs no installation. The verdicts are:
   exposed  it would lose an access control of ingress-nginx's ConfigMap or of a RoutePolicy
 
 Services, Secrets and ConfigMaps that are not in the files, or that you may not read, are
-assumed to be valid. The exit code is 1 if an object is closed, exposed or rejected, or if
+assumed to be valid. The exit code is 1 if an object is closed, exposed or ignored, or if
 a manifest is malformed.`,
 		Example: `  clustermesh gateway check --context east -A
   clustermesh gateway check -f manifests/ --strict
