@@ -11,16 +11,22 @@ import (
 	"causeway/internal/iprange"
 )
 
-// ControlSettings is a sorted JSON list of [ControlSetting]. A published list that
-// would be too long is replaced by its digest, and then only an equal one is strict
-// enough. It is a string to keep ports comparable.
+// ControlSettings is a sorted JSON list of [ControlSetting]. A published list that would be
+// too long is replaced by its digest, and then only an equal one is strict enough. It is a
+// string to keep ports comparable. A digest starts with "sha256:".
 type ControlSettings string
 
 // maxControlSettings limits the published settings of a service, in bytes.
+//
+// Each of its ports gets an equal part.
 const maxControlSettings = 16 << 10
 
 // ControlSetting says how strict one access control is. Peers read it, so it must
 // hold nothing that is derived from a secret.
+//
+// For a control in a route's rule, Requests covers the rule's matches and that route's more
+// specific rules without the control. A peer needs the same, or the control on all of a route's
+// requests. Other routes' rules are not compared.
 type ControlSetting struct {
 	// Kind is one of the port's [Controls].
 	Kind Controls `json:"kind"`

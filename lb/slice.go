@@ -14,6 +14,9 @@ const MaxSliceBackends = 100
 // node-owned slice is written only by that node. A cluster-owned slice comes
 // from a Kubernetes EndpointSlice, may hold backends on any node or none, and
 // is written by the cluster's elected exporter (clustermesh.Exporter).
+//
+// If an address is in several slices, each distinct port is a backend. Duplicates get connections
+// if any slice allows it.
 type Slice struct {
 	Cluster   string `json:"cluster"`
 	ClusterID uint8  `json:"clusterID"`
@@ -38,8 +41,8 @@ type SliceBackend struct {
 	Endpoint string     `json:"endpoint,omitempty"` // "namespace/name"
 	// Real is as in [Backend]. It is not stored, because etcd holds no alias IPs.
 	Real netip.Addr `json:"-"`
-	// Node is the backend's node, if any, in a cluster-owned slice. Backends in a
-	// node-owned slice are on the owning node.
+	// Node is the backend's node, if any, in a cluster-owned slice. Backends in a node-owned
+	// slice are on the owning node. It lets readers quarantine the backends on a failed node.
 	Node string `json:"node,omitempty"`
 	// Terminating and Hostname are as in [Backend].
 	Terminating bool   `json:"terminating,omitempty"`

@@ -3,6 +3,9 @@
 //
 // [Negotiate] selects an encoding by the request, [Suits] checks the response,
 // and an [Encoder] compresses its body piece by piece.
+//
+// Responses to HEAD, the statuses 204, 206 and 304, and the proxy's own error pages and direct
+// responses never qualify.
 package compress
 
 import (
@@ -33,6 +36,9 @@ type writer interface {
 }
 
 // Encoder compresses one body.
+//
+// The response keeps its trailers, and loses Content-Length and Accept-Ranges. Every eligible one
+// gets "Vary: Accept-Encoding", whether it is compressed or not.
 type Encoder struct {
 	w    writer
 	out  bytes.Buffer
