@@ -15,6 +15,12 @@ const (
 )
 
 // AskedNode is a node that answers for an address.
+//
+// It is asked about each SYN, and every 10 s about a UDP flow, or each second for a pod with
+// an egress deny rule. A UDP flow that is older than a rule thus ends within 10 s. If the node
+// is silent, packets are lost for a second, even its own processes count as unknown pods, and
+// with DeniesEgress its UDP flows end within 25 s. If it does not recognize a packet, as one
+// that it only forwarded, the egress rules of all its pods apply to the backend.
 type AskedNode struct {
 	// Address is its underlay address.
 	Address netip.Addr
@@ -25,6 +31,12 @@ type AskedNode struct {
 
 // PutAskedNodes adds addresses, each with the node that answers for it and for its pods' addresses.
 // With replace, it removes all others, also those of the previous agent. It may be called without Open.
+//
+// Behind another cluster's IP or l7-external, a rule that denies remote-node applies only to
+// the node's own processes, and a pod is unknown if this cluster does not know its node or if
+// a proxy has forwarded it to another cluster. Over IPv6, a backend in a third cluster is
+// unknown, as is the sender of a first datagram that exceeds the tunnel's MTU. With
+// DeniesEgress, such datagrams are lost until the node has answered.
 func (p *Policies) PutAskedNodes(nodes map[netip.Addr]AskedNode, replace bool) error {
 	m := p.d.addresses
 	m.mu.Lock()

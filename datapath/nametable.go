@@ -13,6 +13,8 @@ import (
 // A pod may add an entry while it has less than a quarter of the map, and less
 // than what is free. Otherwise it waits for a sweep (see namesweep.go), which other
 // pods do not wait for. Every writer sweeps for itself, so none needs the agent.
+//
+// A map holds at least 8,128 entries, and an address matches up to 16 patterns.
 type nameTable[K, V comparable] struct {
 	table[K, V]
 	view  *PolicyView

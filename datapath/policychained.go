@@ -41,6 +41,9 @@ func (s PolicyScope) bits() (bits uint32) {
 // needsBackends reports whether the subject's rules must see backend addresses
 // instead of cluster IPs. A node's ingress rules do, because its own pods could
 // otherwise reach it through a Service. So must the choice of the tunnel.
+//
+// A connection that still uses kube-proxy, such as one that is older than the policy, passes
+// only if the Service has at most 32 backends and all are allowed without L7 rules.
 func (s Subject) needsBackends() bool {
 	d := policy.Egress
 	if s.IfIndex == NodeLink {
@@ -51,6 +54,16 @@ func (s Subject) needsBackends() bool {
 
 // Origins says whose masqueraded connections the policies must recognize; see
 // bpf/lib/origins.h. The nodes of a cluster derive it from the same policies.
+// Each masqueraded SYN, SYN-ACK and datagram then makes a round trip through the tunnel, as do
+// datagrams that an egress deny rule may stop at another node's port. The server's process
+// sees the same IP either way. If only a datagram's headers take the tunnel, a denied one
+// arrives if it overtakes them, or if only an egress rule denies it.
+//
+// At another node's port, that node names the backend in its reply, which the client's node
+// drops if it is denied. A UDP flow repeats the round trip each second until the backend
+// replies, and one that is older than the rule ends with the next reply. With l7-external, the
+// backend is named only if the Service has no routes inside the mesh and fewer than 32
+// backends, all with one identity.
 type Origins struct {
 	Peers, OwnPods, Outsiders bool
 	// ByQuestion and Denials apply in every mode; see [Policies.PutAskedNodes].
@@ -59,6 +72,11 @@ type Origins struct {
 }
 
 // PutOrigins may be called without Open.
+//
+// Two cases fail closed. A peer's pod that another cluster forwards is unknown if this cluster
+// does not know it at the same IP, or if it comes through l7-external. And a client's address
+// is unknown if the first IPv6 packet, other than a fragment, is within 14 bytes of the pod
+// MTU, or 20 in either family for a pod at a load balancer IP. That is never a SYN.
 func (p *Policies) PutOrigins(needed Origins) error {
 	bits := withBit(0, uint64(bpfOriginNeedORIGINS_OF_PEERS), needed.Peers)
 	bits = withBit(bits, uint64(bpfOriginNeedORIGINS_OF_OWN_PODS), needed.OwnPods)

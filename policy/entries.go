@@ -7,6 +7,8 @@ import (
 
 // MaxEntries limits the size of a rule set. A rule takes one entry per peer and
 // port, and a port range counts as up to 30 ports.
+// A deny rule's pod selector counts as 2, plus up to 50 for each port on which it skips pods.
+// Pods with the same rules share their entries.
 const MaxEntries = 1 << 18
 
 // Entry is a key of the BPF rule map: a peer, and a protocol and port prefix

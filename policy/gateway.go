@@ -47,6 +47,8 @@ type GatewayUpdate struct {
 }
 
 // GatewayView evaluates a gateway proxy's connections. The zero value allows them all.
+// A node therefore starts the proxy only once it has read the policies, and a running proxy
+// keeps the last ones.
 type GatewayView struct {
 	rules      GatewayRules
 	blocks     *Index

@@ -52,6 +52,11 @@ type Decisions struct {
 //
 // save, if not nil, gets the data to pass as saved after a restart. applied has the
 // records that were in use before it.
+//
+// Limits are written back before connections. A node first asks up to 16 others for newer
+// limits, and waits for a majority of the live ones, which a restore does not. A forgotten
+// peer's entry counts toward the maximum only when a cluster is introduced, and is deleted
+// after 90 days.
 func (d *Decisions) WatchAccess(
 	ctx context.Context, saved []byte, save func([]byte), applied ...records.Peer,
 ) <-chan records.Peers {

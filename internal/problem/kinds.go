@@ -9,6 +9,8 @@ import (
 // docs/use/troubleshooting.md. Unlike a message, an ID stays the same across releases.
 const (
 	AliasConflict = "alias-conflict"
+	// Certificate is a renewal that fails, and is retried at least every 30 s. A certificate that
+	// is dated in the future is replaced within a minute, unless it is a CA's.
 	Certificate   = "certificate-renewal"
 	Datapath      = "datapath-error"
 	DNSDelegation = "dns-delegation"
@@ -20,8 +22,12 @@ const (
 	GlobalDNS     = "global-dns"
 	Gossip        = "gossip-unhealthy"
 	HostDNS       = "host-dns"
+	// Import is a write that is retried every 5 s. While etcd is down, only the exporter's node
+	// reports new failures.
 	Import        = "import-failed"
 	Kubernetes    = "kubernetes-api"
+	// L7Proxy only degrades a node whose proxy has not responded for 2 s. The status then leaves
+	// out what the proxy last reported.
 	L7Proxy       = "l7-proxy"
 	Listen        = "listen-failed"
 	MapFull       = "map-full"
@@ -48,6 +54,7 @@ const (
 	// StateDir is a state directory that is full or read-only.
 	StateDir = "state-not-saved"
 	// Unreachable names pairs of live nodes that cannot reach each other.
+	// A status lists them for up to 16 reporting nodes, with four clusters each.
 	Unreachable = "node-unreachable"
 	// WorkloadIdentity concerns SVIDs and trust bundles.
 	WorkloadIdentity = "workload-identity"
@@ -85,6 +92,7 @@ const (
 	UnknownField = "unknown-field"
 	// GatewayCertificate is a certificate or CA of a gateway or route that is not valid, or
 	// is about to expire.
+	// The message names up to ten.
 	GatewayCertificate = "gateway-certificate"
 	// PeeringFrozen is a Peering whose edits are not applied to its connection.
 	PeeringFrozen = "peering-frozen"

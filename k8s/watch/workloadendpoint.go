@@ -34,6 +34,9 @@ func (s *Source) PodNamesWorkloadAPI(namespace, name, uid string, port uint16) (
 
 // NamesWorkloadAPI reports whether a pod's spec asks for the Workload API's TCP endpoint at a port.
 // Ephemeral containers do not count, because one would open it for the rest of the pod's life.
+// A container asks with a tcp:// URL in a variable, an argument or its command, or with a
+// SPIFFE_ENDPOINT_SOCKET that has a valueFrom, or is built from other variables and does not
+// begin with unix:.
 func NamesWorkloadAPI(pod *corev1.Pod, port uint16) bool {
 	return slices.ContainsFunc(slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers), func(c corev1.Container) bool {
 		return hasIndirectSocket(&c) || slices.Contains(namedTCPPorts(&c), strconv.Itoa(int(port)))

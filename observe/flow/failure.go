@@ -107,6 +107,12 @@ func (c *Connection) Failure() outcome.Failure {
 }
 
 // Failures counts failures by kind.
+//
+// A TCP connection counts when it is accepted or has failed, for the backend of its first
+// result, and a UDP or ICMP flow at its first packet. One that the client's node drops has
+// failed even if a retransmission passes. One that breaks later adds a failure, but no
+// connection. A proxy counts a request as denied by the Proxy-Status header of the 403, which
+// a backend without HTTP rules can also set.
 type Failures struct {
 	Refused    uint64 `json:"refused,omitempty"`
 	Unanswered uint64 `json:"unanswered,omitempty"`

@@ -92,6 +92,8 @@ type Record struct {
 	Encrypted  bool  `json:"encrypted,omitempty"`
 	// Authenticated means that a policy at the recording end requires
 	// authentication, and that the node has verified the other end's identity.
+	// It is never cleared, and never set on drops, requests or the client's leg to an egress
+	// proxy.
 	Authenticated bool `json:"authenticated,omitempty"`
 	// Overdue means that an earlier record of this end has reported the connection
 	// as unanswered.
@@ -111,6 +113,7 @@ type Record struct {
 	// varies between records, so it is no grouping key or metric label.
 	Detail string `json:"detail,omitempty"`
 	// Policies decided the verdict. For a default deny, they isolate the pod.
+	// An allowed request names every policy whose L7 rules apply to its connection.
 	Policies []Policy `json:"policies,omitempty"`
 	Request  *Request `json:"request,omitempty"`
 	DNS      *DNS     `json:"dns,omitempty"`
@@ -125,6 +128,8 @@ type ICMP struct {
 }
 
 // End is one end of a connection.
+// The client's port is absent from requests and queries that a policy redirected, and if a
+// trusted proxy named the client.
 type End struct {
 	// IP is as the observer's cluster knows it, so it may be an alias IP.
 	IP       netip.Addr      `json:"ip,omitzero"`
@@ -135,6 +140,10 @@ type End struct {
 }
 
 // Who describes a pod, a node, the gateway or an external host.
+//
+// It is resolved when the record is made. Until a node learns a new pod's IP, it has no Pod,
+// nor a Node if the pod is routed by address. A restarted agent waits 5 s for a cluster's
+// state, and then shows its pods as unknown or world.
 type Who struct {
 	Cluster   string `json:"cluster,omitempty"`
 	Node      string `json:"node,omitempty"`
@@ -142,6 +151,8 @@ type Who struct {
 	Pod       string `json:"pod,omitempty"`
 	// Workload is the pod's owner, such as a Deployment. For others than pods, it
 	// is the reserved identity's name: world, host, remote-node or ingress.
+	// A pod without a controller takes it from its generated name, or else from the label
+	// app.kubernetes.io/name, app, k8s-app or name, or else from its name without a suffix.
 	Workload     string            `json:"workload,omitempty"`
 	WorkloadKind string            `json:"workloadKind,omitempty"`
 	Labels       map[string]string `json:"labels,omitempty"`
@@ -154,6 +165,7 @@ type Who struct {
 	// Services are set for a destination whose node has denied traffic without knowing
 	// what the client dialed. They are the shown names of those Services in Namespace
 	// that have this port as a backend.
+	// There are up to 16, and a peer sees only the shared ones.
 	Services []string `json:"services,omitempty"`
 	// Hint is set for a destination that is the real IP of a pod that has an alias
 	// IP here, as in "the real IP of west/shop/cart-0; use 244.0.1.5".
@@ -216,6 +228,8 @@ type Policy struct {
 
 // Request is an HTTP or gRPC request with its response. It has no query string
 // and no headers, which may hold credentials.
+// Paths are cut at 512 bytes and hosts at 255, and bytes that are not printable ASCII are
+// percent-encoded.
 type Request struct {
 	// Protocol is http/1.1, http/2 or grpc.
 	Protocol string `json:"protocol"`
@@ -240,6 +254,7 @@ type Request struct {
 }
 
 // DNS is a query with its response.
+// It has up to 16 IPs and 4 CNAMEs, and the lowest TTL.
 type DNS struct {
 	Query string `json:"query"`
 	Type  string `json:"type"`

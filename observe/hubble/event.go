@@ -50,6 +50,8 @@ type Event struct {
 
 // Events returns the flows of a record. As in Hubble, a request or DNS query is
 // followed by its response, and a denial by a drop.
+// A connection's event is a trace flow: from-endpoint, to-endpoint or to-proxy. A verdict is a
+// policy-verdict flow, of the type L3-L4 if it allows.
 func Events(r *flow.Record) iter.Seq[Event] {
 	return func(yield func(Event) bool) {
 		if !yield(Event{Record: r, Reply: fromDestination(r)}) {

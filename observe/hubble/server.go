@@ -26,6 +26,7 @@ const (
 	maxConnections = 128
 	maxCalls       = 32 // on one connection
 	// maxRequest leaves room for the query's two views of each filter.
+	// That is 16 KiB, for up to 64 filters.
 	maxRequest       = flow.MaxQuerySize / 4
 	handshakeTimeout = 10 * time.Second
 )

@@ -99,6 +99,8 @@ func sortByTone(problems []*problemCard) {
 	slices.SortStableFunc(problems, func(a, b *problemCard) int { return cmp.Compare(a.Tone, b.Tone) }) // "bad" < "warn"
 }
 
+// setTitle says only that the clusters are up, and not that the mesh is healthy, if some flows
+// or events are missing.
 func (h *health) setTitle(m *mesh, clusters []clusterCard, services serviceTable) {
 	nodes := 0
 	alive := 0

@@ -162,6 +162,9 @@ func (v view) cluster() string { return v.status.Cluster }
 func (v view) key(parts ...string) string { return fmt.Sprintf("%p%q", v.source, parts) }
 
 // mesh is what the sources have reported.
+//
+// If an agent stops responding, its data is marked as stale and another agent of the cluster
+// is used, unless the user has selected it with --socket or --node.
 type mesh struct {
 	all []view
 	// views has one view for each cluster that responds. If none does, it has

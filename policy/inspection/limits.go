@@ -43,6 +43,8 @@ func (r *Response) Held() (digests []byte) {
 
 // heldFirst moves the references that a node already has to the front, so that
 // the limits reject a new one, even if an older policy has added it.
+// After an agent restart, older policies come first, or without Kubernetes those that sort
+// first by name.
 func heldFirst(uses []policy.SecretUse, held []byte) []policy.SecretUse {
 	places := map[[digestSize]byte]int{}
 	for i := 0; i+digestSize <= len(held); i += digestSize {
@@ -92,6 +94,9 @@ func (b *budget) charge(s Secret) error {
 // constraints returns the sorted domains of a node's CA, or only [AnyName]. If they
 // do not all fit, namespaces take turns, and problem says so. current is the node's
 // CA certificate.
+//
+// A node's CA is valid for no IP address, and is renewed after 8 of its 24 hours. The proxy
+// issues a name's certificate once the origin has proven the name, and it expires with the CA.
 func constraints(rules []*policy.Inspection, current []byte) (all []string, problem string) {
 	if slices.Contains(Domains(rules), AnyName) {
 		return []string{AnyName}, ""

@@ -143,6 +143,8 @@ func retryInfo(s *status.Status) *errdetails.RetryInfo {
 	return nil
 }
 
+// Changed certificates thus apply after a connection has failed, and changed headers to the
+// next batch.
 func (w *otlpWriter) connect() (err error) {
 	if w.conn != nil {
 		return nil

@@ -23,6 +23,7 @@ var (
 // results counts by Service alone, so that it can afford a series for every kind
 // of failure from the start. increase() misses the first value of a new series,
 // which would be all of a short incident.
+// It names a quarter of the series limit in Services, of which the first quarter start at 0.
 type results struct {
 	byService map[serviceName]*serviceResult
 	// zeroed counts the Services that export the kinds that have not occurred.

@@ -171,6 +171,7 @@ func (t *table) createOrCoarsen(m id, p *path, l labels, siblings int) *series {
 
 // admits reports whether there is room for a series. The last quarter of a
 // metric is reserved for namespaces that use little of it.
+// That is less than a sixteenth.
 func (t *table) admits(m id, p *path, l *labels) bool {
 	switch used := t.used[m]; {
 	case used >= t.limit, p.ends == otherEnds:

@@ -12,6 +12,8 @@ import (
 const sameWithin = 30 * time.Second
 
 // NodeEvents is one node's events.
+// A query merges those of five nodes per cluster and of every node's proxy, each dated by its
+// node's clock. A recovery shows once it has reached the last node whose requests failed.
 type NodeEvents struct {
 	Node   string
 	Events []api.Event

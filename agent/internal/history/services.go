@@ -148,6 +148,9 @@ func (r *Recorder) addDoubt(name lb.Name, next *condition, previous condition, d
 // "affinity: local" is common in clusters that only have clients.
 //
 // The Kind is empty for a Service that has no backends and misses none.
+// A new node thus does not miss a cluster whose backends were already gone. A Service with
+// several ports is judged by the first that has backends, but a proxy's findings count for any
+// port.
 func serviceCondition(f serviceFacts, previous condition, now time.Time) api.Event {
 	remembered := func(cluster string) bool {
 		wasLost := slices.ContainsFunc(previous.Lost, func(l api.LostCluster) bool { return l.Cluster == cluster })

@@ -21,6 +21,7 @@ const (
 // Troubleshoot checks the connection to a peer in both directions and sends each
 // result as it completes. It returns a sentence describing the first failure, or
 // "" if all checks pass.
+// It checks all of the peer's live nodes, or a sample if there are more than 256.
 func (p *Peers) Troubleshoot(ctx context.Context, c *Channel, send func(peercheck.Check)) (verdict string) {
 	ctx, cancel := context.WithTimeout(ctx, rtt.Timeout(troubleshootTimeout, p.cfg.rttTo(c.Cluster), troubleshootTrips))
 	defer cancel()

@@ -18,6 +18,8 @@ type revision struct {
 type history []revision
 
 const (
+	// maxRevisions is how many changes back "policy drops" can name the policy that applied at the
+	// time of a denial.
 	maxRevisions = 128
 	// clockSlack is how far the kernel's coarse clock may lag: two ticks at 100 Hz.
 	clockSlack = 20 * time.Millisecond

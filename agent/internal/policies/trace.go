@@ -108,6 +108,15 @@ func (tr trace) rejectedBy(format string, args ...any) trace {
 }
 
 // traces returns the paths of the connection that a question describes.
+//
+// With routes, the backends are those of the rule that matches the request, which is evaluated
+// as that rule rewrites it. Without a request, all routes' backends count. A redirect or 404
+// of the proxy is allowed. The Host defaults to the server name and then to the destination,
+// with the port unless that is the default.
+//
+// A resolved name is allowed by another name's rule at the same IP. An unresolved one matches
+// toFQDNs only if a DNS rule allows the query, and a Gateway with a route for it gets a second
+// trace. Without a peer's state, its pods may be taken for external addresses.
 func (e *explainer) traces(q api.PolicyQuestion, from namedEnd) ([]trace, error) {
 	tr := trace{leg: sideQuestion{PolicyQuestion: q}, from: from, to: q.To, port: q.Port}
 	if service, host, ok := e.serviceNamed(q.To); ok {
@@ -227,6 +236,9 @@ func (e *explainer) received(tr trace, to, owner namedEnd) (trace, error) {
 }
 
 // fromOutside follows a connection that the node which receives it balances.
+// It checks egress to the address, egress deny rules for each backend, the source ranges, the
+// traffic policy, and each backend's ingress for the client that it sees. At a Gateway the
+// host firewall applies too: that of up to maxBackends nodes, if the receiver is unknown.
 func (e *explainer) fromOutside(tr trace, f *lb.Frontend, to, owner namedEnd) ([]trace, error) {
 	service := f.ServicePort.Service
 	tr, err := e.received(tr, to, owner)
@@ -270,6 +282,8 @@ func (e *explainer) fromOutside(tr trace, f *lb.Frontend, to, owner namedEnd) ([
 
 // delegated follows a connection that kube-proxy takes over, and masquerades, if
 // the chosen backend is in this cluster.
+// It assumes that the backend sees the receiving node, although it sees world if kube-proxy
+// masquerades to another address, such as that of Calico's tunnel interface.
 func (e *explainer) delegated(tr trace, service lb.Name, targets []netip.AddrPort) ([]trace, error) {
 	all, err := e.toBackends(tr, service, targets)
 	if err != nil {

@@ -11,6 +11,8 @@ import (
 
 // maxGap is the longest time between two reports from which a change is still dated. It
 // covers Prometheus' default scrape interval.
+// Such an age is shown once it is three intervals old. Lost clusters, nodes, paths and etcds,
+// drains and some retried tasks have their own dates.
 const maxGap = 90 * time.Second
 
 // ages dates states that are computed only on request, by comparing each report with the one

@@ -94,6 +94,7 @@ type attempt struct {
 }
 
 // NewProofs returns the proofs that the previous agent has saved.
+// A proof holds for as long as the peer has a node at that IP.
 func NewProofs(cfg ProofsConfig) (*Proofs, error) {
 	var saved []claim
 	if _, err := statefile.Load(ProofsFile, cfg.Path, cfg.Log, statefile.JSON(&saved)); err != nil {

@@ -57,6 +57,8 @@ type Config struct {
 }
 
 // Holder is one replica of a cluster's CA holder.
+// It keeps a one-day certificate for the peering API in memory, as does each agent with shared
+// credentials.
 type Holder struct {
 	Peering *peering.Holder
 	// Mux is the admin API. Add routes before calling Run.

@@ -40,6 +40,8 @@ const (
 	NoBackend           ID = "no-backend"
 	BackendsWithheld    ID = problem.Withheld
 	WrongPort           ID = "wrong-port"
+	// PortClosed means that no backend is known to have ever accepted a connection, unlike
+	// BackendStopped.
 	PortClosed          ID = "port-closed"
 	BackendStopped      ID = "backend-stopped"
 	BackendSilent       ID = "backend-silent"
@@ -64,6 +66,7 @@ const (
 	TLSFailed           ID = "tls-failed"
 	ProxyRejected       ID = "proxy-rejected"
 	Dropped             ID = "dropped"
+	// ForwardDropped is the FORWARD policy of iptables-legacy dropping a pod's external traffic.
 	ForwardDropped      ID = "forward-dropped"
 	PacketsLost         ID = "packets-lost"
 	NodeUnreachable     ID = problem.Unreachable
@@ -80,12 +83,15 @@ type Impact string
 // Impacts, from worst to least.
 const (
 	// Failing means that a live check fails, or that clients keep failing.
+	// They do if at least 3 and 5% of their attempts fail, or half of them.
 	Failing Impact = "failing"
 	// Degraded is a fault that is not known to make clients fail.
 	Degraded Impact = "degraded"
 	// Rare failures continue, but stay below [flow.Tally.Failing]'s threshold.
 	Rare Impact = "rare"
 	// Over means that the failures have stopped.
+	// The clients have had other results since, a test connection succeeds, or the last failure is
+	// over a minute old.
 	Over Impact = "over"
 )
 

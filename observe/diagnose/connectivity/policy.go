@@ -118,6 +118,7 @@ func (r *run) attemptOnceEnforced(ctx context.Context, trials []*trial) error {
 // awaitEnforcement returns why the clusters that it gave up on do not enforce the policy. It
 // does not wait for a cluster whose trials already pass, because the node that lags may have
 // no probe pod.
+// It waits for up to four times the timeout of a check.
 func (r *run) awaitEnforcement(ctx context.Context, trials []*trial) (pending map[*site]string, err error) {
 	for until := time.Now().Add(enforcementTimeouts * r.RetryTimeout); ; {
 		pending = map[*site]string{}

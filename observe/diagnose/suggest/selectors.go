@@ -132,6 +132,8 @@ func (s *selector) matches(pods *podSet) bool {
 }
 
 // chooseSelectors returns each set's selector. Equal selectors are one value.
+// Pods without a stable label are selected by their service account in a CiliumNetworkPolicy,
+// and otherwise by their namespace.
 func chooseSelectors(all map[string]*podSet) map[*podSet]*selector {
 	namespaces := map[[2]string][]*podSet{}
 	for _, key := range slices.Sorted(maps.Keys(all)) {

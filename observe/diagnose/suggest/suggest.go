@@ -66,6 +66,11 @@ type Suggestion struct {
 }
 
 // Collector reduces flow records to edges. It is not safe for concurrent use.
+//
+// The same flows always give the same output, and having none is an error. An accepted
+// connection gets a rule even if it failed later, and so does UDP without replies. Rules have
+// the backends' ports, even behind a Service or a proxy. Drops that no policy caused, and
+// records without the pod's labels, are only reported, for up to 100 pairs.
 type Collector struct {
 	// redacted is set if a record has come through the shared UI's filter.
 	redacted bool

@@ -26,6 +26,10 @@ type Handshake struct {
 
 // Terminate begins to terminate the session's TLS under a rule. offered is the
 // client's ALPN list. It fails if a key is unavailable.
+//
+// The client gets the origin's ALPN choice. Over HTTP/2, a request for another allowed name
+// than the SNI gets 421, so that browsers reconnect. Rule changes apply to the next request,
+// and within a second to other protocols.
 func (s *Session) Terminate(
 	ctx context.Context, rule *policy.Inspection, offered []string,
 ) (h *Handshake, err error) {

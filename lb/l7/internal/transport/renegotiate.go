@@ -26,6 +26,8 @@ type RenegotiationError struct{ error }
 // read, and cannot continue it after [ErrAgain]. That read therefore runs in a
 // coroutine, which is suspended whenever it needs more ciphertext. It ends with the
 // first byte of plaintext. Writes fail until then, since they would block.
+// The proxy presents the certificate of originatingTLS or none, and cannot renegotiate while
+// it is still sending the request.
 type renegotiation struct {
 	// These are nil between renegotiations. They are under Conn.reading, and resume
 	// is changed only under Conn.writing too.
