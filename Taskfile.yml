@@ -221,7 +221,7 @@ tasks:
       - '"$WORK/clients" -clustermesh "$WORK/clustermesh" -long {{.LONG}} {{.CLI_ARGS}}'
 
   lint:
-    desc: Vet, staticcheck, shellcheck, the style and import rules, and the web UI's linters
+    desc: Vet, staticcheck, shellcheck, flake8, mypy, the style and import rules, and the web UI's linters
     cmds:
       - bash internal/dev/scripts/lint.sh
       - task: lint:ui

@@ -1,9 +1,14 @@
 #!/usr/bin/env bash
-# Runs the linters of the Go code and of the shell scripts.
+# Runs the linters of the Go code, the shell scripts and the documentation site's Python.
 source internal/dev/scripts/lib.sh
 
 need "shellcheck is missing: apt-get install shellcheck" shellcheck
 shellcheck --external-sources .ci/run internal/dev/scripts/*.sh internal/dev/scripts/bench/*.sh
+
+need "flake8 or mypy is missing: apt-get install flake8 mypy" flake8 mypy
+flake8 --max-line-length 120 docs/site
+# Debian's MkDocs and its libraries come without type information.
+mypy --cache-dir /dev/null --disallow-untyped-defs --ignore-missing-imports --follow-imports skip docs/site
 
 go run ./internal/dev/cmd/restyle .
 go vet -tags machine,promises,disable_pgv ./...
