@@ -5,7 +5,7 @@ source internal/dev/scripts/lib.sh
 need "shellcheck is missing: apt-get install shellcheck" shellcheck
 shellcheck --external-sources .ci/run internal/dev/scripts/*.sh internal/dev/scripts/bench/*.sh
 
-need "flake8 or mypy is missing: apt-get install flake8 mypy" flake8 mypy
+need "flake8 or mypy is missing: apt-get install flake8 mypy python3-typeshed" flake8 mypy
 flake8 --max-line-length 120 docs/site
 # Debian's MkDocs and its libraries come without type information.
 mypy --cache-dir /dev/null --disallow-untyped-defs --ignore-missing-imports --follow-imports skip docs/site
