@@ -22,9 +22,8 @@ import (
 // companionCgroupEnv names the default parent of the companions' cgroups. The
 // systemd unit sets it, because an upgrade keeps the configuration file.
 //
-// There, the agent overwrites memory.max and cpu.weight. A companion's GOMEMLIMIT is 60% of
-// its memory limit, which leaves the rest for socket buffers, and a draining proxy shares the
-// limit with its successor.
+// The agent overwrites memory.max and cpu.weight in those cgroups. A draining proxy shares its
+// memory limit with its successor.
 const companionCgroupEnv = "CAUSEWAY_COMPANION_CGROUP"
 
 // gatewayCgroupSuffix turns proxy.cgroup into the gateway proxy's cgroup. It is no

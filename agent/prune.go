@@ -38,8 +38,9 @@ func (p *prunePart) Start(_ context.Context, r *runner) error {
 }
 
 // storeSynced handles the completion of a channel's initial listing. Any of the cluster's
-// kernel state that is not derived from it is stale. A node whose maps were empty has
-// nothing to prune, and does not wait for its own etcd.
+// kernel state that is not derived from it is stale. If an etcd is empty, this is delayed so
+// that its nodes can publish again. A node whose maps were empty has nothing to prune, and
+// skips that delay for its own etcd.
 func (p *prunePart) storeSynced(ctx context.Context, c *peers.Channel) {
 	p.afterDerived(ctx, c, func() {
 		p.channels.SetSynced(c.ID)

@@ -23,10 +23,9 @@ const (
 	minShared = 3
 )
 
-// Roster lists the local cluster's live agents. Work that the cluster needs only once is
-// assigned by it, without an election, so that it does not depend on etcd. Agents may
-// disagree for a moment, so such work must be safe to do twice. If the first node does not
-// write the heartbeat, others take over in groups that double each second.
+// Roster lists the local cluster's live agents. Work that the cluster needs only
+// once is assigned by it, without an election, so that it does not depend on etcd.
+// Agents may disagree for a moment, so such work must be safe to do twice.
 type Roster struct {
 	tables *table.Tables
 	self   identity.NodeName

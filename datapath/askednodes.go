@@ -32,11 +32,12 @@ type AskedNode struct {
 // PutAskedNodes adds addresses, each with the node that answers for it and for its pods' addresses.
 // With replace, it removes all others, also those of the previous agent. It may be called without Open.
 //
-// Behind another cluster's IP or l7-external, a rule that denies remote-node applies only to
-// the node's own processes, and a pod is unknown if this cluster does not know its node or if
-// a proxy has forwarded it to another cluster. Over IPv6, a backend in a third cluster is
-// unknown, as is the sender of a first datagram that exceeds the tunnel's MTU. With
-// DeniesEgress, such datagrams are lost until the node has answered.
+// If the backend is in another cluster than the dialed IP, or behind l7-external, a rule that
+// denies remote-node applies only to the node's own processes. A peer's pod is then unknown if
+// this cluster does not know its node, or if a proxy has forwarded its connection to another
+// cluster. Over IPv6, a backend in a third cluster is unknown, as is the sender of a first
+// datagram that exceeds the tunnel's MTU. With DeniesEgress, such datagrams are lost until the
+// node has answered.
 func (p *Policies) PutAskedNodes(nodes map[netip.Addr]AskedNode, replace bool) error {
 	m := p.d.addresses
 	m.mu.Lock()

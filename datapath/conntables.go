@@ -28,10 +28,13 @@ const (
 
 // connKind describes one of the tables of bpf/lib/conn_table.h.
 //
-// The NAT table also holds the node's own connections to a scoped peer, which are dropped
-// without a reset if it is full, and in chained mode those from another node's proxy or NAT. A
-// TCP client that keeps its IP keeps its port too, unless it uses that for another address of
-// the same backend. If that is the backend's own, the connection opens with its second SYN.
+// The NAT table also holds the node's own connections to a scoped peer, and in chained mode
+// those from another node's proxy or NAT. If it is full, the former are dropped without a
+// reset.
+//
+// A TCP client whose IP is not translated keeps its source port too, unless it already uses
+// that port for another address of the same backend. If that address is the backend's own, the
+// new connection opens with its second SYN.
 type connKind struct {
 	resource string
 	// extensions is the array of its extensions, and entries the number of entries

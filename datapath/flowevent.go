@@ -52,10 +52,10 @@ type FlowCounts struct {
 
 // FlowEvent is one observation at one end of a connection.
 //
-// An idle connection is closed after 10 s for UDP and ICMP, 70 s for unanswered or half-closed
-// TCP, and 15 minutes for other TCP. A TCP connection that was evicted, or is older than the
-// recording, is never opened, and the end with the higher port is taken as its source. A GSO
-// or GRO segment counts as one packet.
+// An idle connection is reported as closed after 10 s for UDP and ICMP, 70 s for unanswered or
+// half-closed TCP, and 15 minutes for other TCP. A TCP connection that was evicted, or is
+// older than the recording, has no FlowOpened, and the end with the higher port is taken as
+// its source. A GSO or GRO segment counts as one packet.
 type FlowEvent struct {
 	Time time.Time
 	// Began is when this end first saw the connection, to a few milliseconds. For a

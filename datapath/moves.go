@@ -16,8 +16,8 @@ import (
 // Moves is the agent's side of tracking pod addresses that move between nodes;
 // see bpf/lib/address_learning.h. It is not safe for concurrent use.
 //
-// If a pod's labels change, a node with stale state still reaches it under any of its last four
-// identities.
+// The datapath learns at most 4,096 addresses per cluster. If a pod's labels change, a node
+// with stale state still reaches it under any of its last four identities.
 type Moves struct {
 	d *Datapath
 	// sockets send from the node's pod-side addresses.

@@ -49,10 +49,11 @@ func hasHiddenPaths(links []nodeLink) bool {
 // itself with one sees 192.0.0.8 or 100::8. Beside Cilium, a local backend needs one for the first
 // address too, because one of Cilium's Services may lead there.
 //
-// A socket gets none if no program sees all of its datagrams: in a foreign network namespace; in a
-// pod beside Cilium before Linux 6.6, unless the backend is that pod or remote; or on a host with
-// an IPsec policy or an InfiniBand or GRE link, unless the backend is its pod or behind the tunnel.
-// Replies from a backend that it shares with one of Cilium's Services then come from ours.
+// A socket gets none if no program sees all of its datagrams: in a foreign network namespace;
+// in a pod beside Cilium before Linux 6.6, unless the backend is that pod or remote; or on a
+// host with an IPsec policy or an InfiniBand or GRE link, unless the backend is its pod or
+// behind the tunnel. If such a socket reaches a backend through both a Service of Cilium and
+// one of Causeway, all replies come from the address of Causeway's.
 func (d *Datapath) programsForOthers(links []nodeLink, served []int) (
 	programs map[int]programPair, problems problem.List, err error,
 ) {

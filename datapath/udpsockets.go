@@ -16,8 +16,9 @@ import (
 // indefinitely, so when its backend is removed, the socket is transparently
 // reconnected to another.
 //
-// Unconnected sockets need no agent; see bpf/lib/udp_send.h. They remember backends beyond their
-// own storage in a cache of 32,768 entries that the node's sockets share.
+// Unconnected sockets need no agent; see bpf/lib/udp_send.h. Backends that do not fit into a
+// socket's own storage are remembered in a cache of 32,768 entries, which the node's sockets
+// share.
 type UDPSockets struct {
 	b     *balancer
 	peers *ebpf.Map

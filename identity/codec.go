@@ -104,9 +104,10 @@ func EncodeNode(n Node) []byte {
 // that the source is authorized to publish it. Errors are suitable for showing
 // to users.
 //
-// A node has 1 to 16 disjoint pod CIDRs, of which the first has at least 8 addresses,
-// although agents write at most one per family. Its MTU is 576 to 65535, its instance has 1
-// to 64 letters, digits and "-_.+", and its tunnel keys differ in slot, port and key.
+// A node that is not numbered has 1 to 16 disjoint pod CIDRs, although agents write at most
+// one per family. The first has at least 8 addresses. A node's MTU, if set, is 576 to 65535,
+// its instance has 1 to 64 letters, digits and "-_.+", and its tunnel keys differ in slot,
+// port and key.
 func DecodeNode(key string, value []byte) (Node, error) {
 	n, err := decodeNode(key, value)
 	if err != nil {

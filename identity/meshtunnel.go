@@ -51,11 +51,12 @@ func (n *Node) TunnelEnd(slot uint8, mesh bool) netip.Addr {
 	return n.TunnelAddress(slot)
 }
 
-// NeedsMeshTunnel reports whether two nodes use mesh tunnel addresses with each other,
-// which they do if either has aliases for pods in the other's cluster, or is numbered. The
-// result is symmetric. All other tunnels use [Node.TunnelAddress], so they need not move.
-// That costs two addresses per device, and a one-time move if CIDRs grow to overlap. n must
-// be the local node.
+// NeedsMeshTunnel reports whether two nodes use mesh tunnel addresses with each other, which
+// they do if either has aliases for pods in the other's cluster, or is numbered. The result is
+// symmetric. All other tunnels use [Node.TunnelAddress]. n must be the local node.
+//
+// With two kinds of address, an overlap affects no other tunnel. The cost is two addresses per
+// device, and that a tunnel changes its addresses once if CIDRs grow to overlap.
 func (n *Node) NeedsMeshTunnel(other *Node) bool {
 	return n.Numbered() || other.Numbered() ||
 		slices.Contains(n.Aliased, int(other.ClusterID)) || slices.Contains(other.Aliased, int(n.idKnownTo(other)))

@@ -32,7 +32,8 @@ const (
 
 // Export describes a Service that a cluster exports (MCS-API,
 // https://github.com/kubernetes/enhancements/tree/master/keps/sig-multicluster/1645-multi-cluster-services-api).
-// Only Since is required, and Ports unless the Service is headless.
+//
+// It must have Ports unless the Service is headless.
 type Export struct {
 	// Since is the creation time of the ServiceExport, in Unix seconds.
 	Since    int64        `json:"since"`

@@ -14,9 +14,10 @@ import (
 
 // ImportSuffix ends the name under which a multi-cluster service is shown.
 //
-// Without it, a name selects both Services, and where only one can be shown, as in policy explain,
-// l7 tap and the UI's Service page, the local one. In JSON, Services and flows have the plain name
-// in "import", and Hubble's API has only that.
+// A name without the suffix selects both the import and the local Service. Where only one can
+// be shown, as in policy explain, l7 tap and the UI's Service page, the local one is
+// preferred. In JSON, Services and flows have the import's plain name in the field "import".
+// Hubble's API has only the plain name.
 const ImportSuffix = ".clusterset"
 
 // ClustersetDomain is the DNS zone of multi-cluster services.

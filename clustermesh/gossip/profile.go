@@ -71,8 +71,9 @@ var meshTimeouts = []time.Duration{
 	1280 * time.Millisecond,
 }
 
-// MeshProfile returns the profile for the pool of all clusters' speakers, given
-// the RTT to the farthest one.
+// MeshProfile returns the profile for the pool of all clusters' speakers, given the RTT to the
+// farthest one. The probe timeout covers three RTTs, in steps from 80 ms to 1.28 s. The TCP
+// timeout is ten times as long, and at least 2 s.
 func MeshProfile(rtt time.Duration) Profile {
 	timeout := meshTimeouts[len(meshTimeouts)-1]
 	for _, t := range meshTimeouts {

@@ -135,9 +135,8 @@ func (s *speakerRole) closeMesh(now time.Time) {
 	}
 }
 
-// profileDelay is how long the mesh pool keeps timeouts that work, but do not suit the RTT.
-// A suitable probe timeout is about three RTTs of the farthest peer, from 80 ms to 1.28 s,
-// and the TCP timeout is ten times that and at least 2 s.
+// profileDelay is how long the mesh pool keeps timeouts that work, but do not suit
+// the RTT.
 const profileDelay = 10 * time.Second
 
 // adaptMesh reopens the mesh pool if its timeouts no longer suit the RTT. As in

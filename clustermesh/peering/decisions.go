@@ -54,9 +54,8 @@ type Decisions struct {
 // records that were in use before it.
 //
 // Limits are written back before connections. A node first asks up to 16 others for newer
-// limits, and waits for a majority of the live ones, which a restore does not. A forgotten
-// peer's entry counts toward the maximum only when a cluster is introduced, and is deleted
-// after 90 days.
+// limits, and waits for a majority of the live ones. The restore of a backup does not wait for
+// that.
 func (d *Decisions) WatchAccess(
 	ctx context.Context, saved []byte, save func([]byte), applied ...records.Peer,
 ) <-chan records.Peers {

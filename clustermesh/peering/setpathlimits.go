@@ -17,10 +17,9 @@ const (
 	maxChangeRTT = 2 * time.Second
 )
 
-// trialTimeout limits the checks with traffic on the new path. If that path is broken,
-// traffic stalls for this long, so it is below lb.DefaultDeadTimeout.
-// Any change of path also costs a WireGuard handshake, and one of transport may lose the
-// packets in flight.
+// trialTimeout limits the checks with traffic on the new path. If that path is broken, traffic
+// stalls for this long, so it is below lb.DefaultDeadTimeout. Any change of path also costs a
+// WireGuard handshake, and a change of transport may lose the packets in flight.
 func trialTimeout(rtt time.Duration) time.Duration {
 	return 6*time.Second + 6*min(max(rtt, 0), maxChangeRTT)
 }

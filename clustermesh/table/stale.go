@@ -24,9 +24,10 @@ import (
 // writing addresses, it must call JudgeBackends.
 //
 // A backend is stale if its IP's entry names another pod (but see mayBeUnattached), or was
-// withdrawn and the slice has not listed it anew. It is never stale if the entry names a
-// node, or is missing while the node has no census. With a census, a missing entry makes it
-// stale, but on a local node in chained mode only if the node lists the pod as departed.
+// withdrawn and the slice has not listed it anew. It is never stale if the entry names a node,
+// or is missing while the node has no census. With a census, a missing entry makes a peer's
+// backend stale. A local one must also be in its node's pod CIDRs, or in chained mode be
+// listed as departed.
 
 // StaleBackend is a row of the stale table: a backend that a slice lists, but whose
 // pod does not have its IP.

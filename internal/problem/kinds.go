@@ -9,8 +9,9 @@ import (
 // docs/use/troubleshooting.md. Unlike a message, an ID stays the same across releases.
 const (
 	AliasConflict = "alias-conflict"
-	// Certificate is a renewal that fails, and is retried at least every 30 s. A certificate that
-	// is dated in the future is replaced within a minute, unless it is a CA's.
+	// Certificate is a certificate that is not valid, or whose renewal fails. A renewal is
+	// retried at least every 30 s. A certificate that is dated in the future is replaced
+	// within a minute, unless it is a CA's.
 	Certificate   = "certificate-renewal"
 	Datapath      = "datapath-error"
 	DNSDelegation = "dns-delegation"
@@ -22,12 +23,13 @@ const (
 	GlobalDNS     = "global-dns"
 	Gossip        = "gossip-unhealthy"
 	HostDNS       = "host-dns"
-	// Import is a write that is retried every 5 s. While etcd is down, only the exporter's node
-	// reports new failures.
+	// Import is a failure to write a ServiceImport, its derived Service or a mirrored
+	// EndpointSlice. The write is retried every 5 s. While etcd is down, only the exporter's
+	// node reports new failures.
 	Import     = "import-failed"
 	Kubernetes = "kubernetes-api"
-	// L7Proxy only degrades a node whose proxy has not responded for 2 s. The status then leaves
-	// out what the proxy last reported.
+	// L7Proxy is a failure of an L7 proxy. If a proxy has not responded for 2 s, the node is
+	// degraded, and its status leaves out what the proxy last reported.
 	L7Proxy    = "l7-proxy"
 	Listen     = "listen-failed"
 	MapFull    = "map-full"

@@ -79,9 +79,9 @@ type Plugin struct {
 	// Look returns an interface in the network namespace at the path netns. The
 	// error wraps fs.ErrNotExist if either does not exist.
 	Look func(netns, name string) (Interface, error)
-	// Remove deletes a pod's interface and its host-side peer. It succeeds if
-	// they do not exist.
-	// So DEL works without an agent, unless that hangs, and a full node can make room for one.
+	// Remove deletes a pod's interface and its host-side peer. It succeeds if they do not
+	// exist. It lets DEL succeed while the agent is down, though not while it hangs, so that a
+	// full node can make room for a new agent.
 	Remove func(netns, name string) error
 }
 

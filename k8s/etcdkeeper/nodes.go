@@ -34,10 +34,9 @@ var spotLabels = map[string]string{
 	"kubernetes.azure.com/scalesetpriority": "spot",
 }
 
-// Risk ranks how likely a node is to be removed: 0 for one that no autoscaler
-// owns, up to 3 for a spot instance.
-// Control plane nodes and those with scale-down-disabled rank first, and Karpenter's just
-// before spot instances.
+// Risk ranks how likely a node is to be removed: 0 for one that no autoscaler owns, up to 3
+// for a spot instance. Control plane nodes and those with scale-down-disabled have the risk 0,
+// unless they are Karpenter's, which have 2, or spot instances.
 func Risk(n *corev1.Node) int {
 	for key, value := range spotLabels {
 		if n.Labels[key] == value {

@@ -16,8 +16,8 @@ import (
 // of the ServiceExport itself and of its Service. If one of those is invalid, the boundary admits
 // no cluster, and closed says why.
 //
-// Any other invalid annotation gets its default. An L7 one is reported only in the clusters that
-// have a route to the import.
+// Any other invalid annotation gets its default. An invalid L7 annotation is reported only in
+// the clusters that have an L7 route to the import.
 func exportedAnnotations(e *v1beta1.ServiceExport, service *corev1.Service) (exported map[string]string, closed error) {
 	exported = e.Spec.ExportedAnnotations
 

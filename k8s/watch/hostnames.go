@@ -8,9 +8,10 @@ import (
 
 // This file chooses the hostnames of remote backends in cluster DNS.
 
-// withoutOwnNames clears the hostnames of remote endpoints that a local backend
-// also has, so that db-0.db always resolves to the local db-0. That must also hold
-// while the local pod restarts, so pass the result as before in the next call.
+// withoutOwnNames clears the hostnames of remote endpoints that a local backend also has, so
+// that db-0.db always resolves to the local db-0. That must also hold while the local pod
+// restarts, so pass the result as before in the next call. The name in such an endpoint's
+// targetRef gets the suffix -CLUSTER.
 func withoutOwnNames(endpoints []mirrorEndpoint, own []lb.Backend, before map[string]bool) (taken map[string]bool) {
 	ours := map[string]bool{}
 	for _, b := range own {

@@ -130,9 +130,6 @@ func hasExternalClients(s *lb.Service) bool {
 }
 
 // remoteEndpoints also returns the local backends, and lb.SelectMirrored's limit.
-//
-// A remote hostname that a ready local pod has too is omitted, and the name in its targetRef gets
-// the suffix -CLUSTER.
 func (m *mirror) remoteEndpoints(
 	read statedb.ReadTxn, view lb.ServiceView, local *lb.Service,
 ) (endpoints []mirrorEndpoint, own []lb.Backend, limit string) {

@@ -101,10 +101,10 @@ func (m *multicluster) reconcile(ctx context.Context, read statedb.ReadTxn, key 
 // importProblem returns what the conditions of a multi-cluster service report, given
 // the outcome of its reconciliation. That is nil for an error that may be transient.
 //
-// A ServiceExport's Ready is Failed if its Service is invalid, an invalid annotation has closed the
-// import, or the local ServiceImport is not ready. A ServiceImport's is IPFamilyNotSupported if the
-// API server cannot allocate an IP in any of its families, and ImportFailed if a generated object
-// cannot be written.
+// A problem gives a ServiceExport's Ready condition the reason Failed, as does an invalid
+// Service or an invalid annotation that has closed the import. A ServiceImport's has the
+// reason IPFamilyNotSupported if the API server cannot allocate an IP in any of its families,
+// and ImportFailed if a generated object cannot be written.
 func importProblem(m *multicluster, key lb.Name, err error) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()

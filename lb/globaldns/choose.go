@@ -20,8 +20,8 @@ type ClusterState struct {
 
 // Health is what a choice depends on besides the record.
 //
-// Changes of backends need their cluster's etcd, but the death of their nodes does not, for a
-// Service on up to 16 nodes.
+// A change of backends reaches the servers only through their cluster's etcd. The death of the
+// backends' nodes is noticed without etcd, if the Service runs on at most 16 nodes.
 type Health struct {
 	// Clusters is by name. A missing cluster is not alive.
 	Clusters map[string]ClusterState

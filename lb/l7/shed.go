@@ -14,7 +14,7 @@ type shedder struct {
 // tick resets a quarter of the heaviest client's active connections if the live
 // heap exceeds its limit, and that client has enough sockets to be the cause.
 //
-// That takes over an eighth of the sockets.
+// A client counts as the cause if it holds more than an eighth of the socket limit.
 func (s *shedder) tick() {
 	if s.heapLimit == 0 {
 		return

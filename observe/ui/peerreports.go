@@ -17,9 +17,10 @@ const wholeHistoryAge = 30 * time.Second
 // peerReports is what the clusters that are not queried say is wrong. A queried agent's
 // status lacks it, for example if two of its peers have lost each other.
 //
-// The UI thus learns of outages in clusters that it does not query about 6 s late. A dotted
-// line joins two such clusters, and turns red if one reports the other as unreachable. Of
-// their policies it has the names, denials and explanations, and the rules of shared ones.
+// The reports come from those clusters' events, so the UI learns of their outages about 6 s
+// late. A dotted line joins two such clusters, and turns red if one reports the other as
+// unreachable. Of their policies, the UI knows the names, denials and explanations, and the
+// rules of shared ones.
 type peerReports struct {
 	// links and services have the last event of each outage that has not ended.
 	links, services []api.Event

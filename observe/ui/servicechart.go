@@ -167,10 +167,10 @@ func minuteRows(axis timeAxis, served []*servedSteps) (rows []minuteRow) {
 	})
 }
 
-// addGaps says what the charts lack, so that an empty part is not taken for a quiet one.
-// addGaps says whose clients the charts lack: those of a node before its agent started, of a
-// node or cluster that does not respond, and of a cluster that is not queried, unless a
-// queried one served them and its scope includes both namespaces.
+// addGaps says what the charts lack, so that an empty part is not taken for a quiet one. They
+// lack the clients of a node before its agent started, of a node or cluster that does not
+// respond, and of a cluster that is not queried, unless a queried one served them and its
+// scope includes both namespaces.
 func (c *serviceCharts) addGaps(m *mesh, axis timeAxis, g flow.Graph) {
 	c.Gaps = m.describeMissing("Traffic from clients in %s is missing: %s.", g.Missing)
 

@@ -37,9 +37,9 @@ const (
 var errDeposed = errors.New("the publisher's key was lost")
 
 // Publisher writes the cluster's documents while its agent is the elected one. They are not
-// leased, so they outlast every agent. An agent campaigns only once it knows all backends,
-// or it would publish every name as not ready. The restore of a backup with peers holds the
-// key until it ends.
+// leased, so they outlast every agent. An agent campaigns only once it knows all backends, or
+// it would publish every name as not ready. While a backup with peers is being restored, the
+// restore holds the publisher's key, so no agent is elected.
 type Publisher struct {
 	cfg Config
 

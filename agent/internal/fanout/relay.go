@@ -22,9 +22,7 @@ import (
 
 const relayTimeout = time.Minute
 
-// apiCall is a read-only request to the local API of another node of this cluster, without
-// Kubernetes. The items of its response are the HTTP status, and then the parts of the
-// body.
+// apiCall is a read-only request to the local API of another node of this cluster.
 type apiCall struct {
 	Method string `json:"method"`
 	URI    string `json:"uri"`

@@ -20,10 +20,12 @@ var (
 		"Connections and requests to a Service, by result: `ok` or the kind of failure.", "service", "result")
 )
 
-// results counts by Service alone, so that it can afford a series for every kind
-// of failure from the start. increase() misses the first value of a new series,
-// which would be all of a short incident.
-// It names a quarter of the series limit in Services, of which the first quarter start at 0.
+// results counts by Service alone, so that it can afford a series for every kind of failure
+// from the start. increase() misses the first value of a new series, which would be all of a
+// short incident.
+//
+// The number of Services that it names is at most a quarter of the series limit. Only the
+// first quarter of those get their series from the start.
 type results struct {
 	byService map[serviceName]*serviceResult
 	// zeroed counts the Services that export the kinds that have not occurred.

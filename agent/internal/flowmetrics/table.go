@@ -169,9 +169,8 @@ func (t *table) createOrCoarsen(m id, p *path, l labels, siblings int) *series {
 	return s
 }
 
-// admits reports whether there is room for a series. The last quarter of a
-// metric is reserved for namespaces that use little of it.
-// That is less than a sixteenth.
+// admits reports whether there is room for a series. The last quarter of a metric is reserved
+// for namespaces that use less than a sixteenth of it.
 func (t *table) admits(m id, p *path, l *labels) bool {
 	switch used := t.used[m]; {
 	case used >= t.limit, p.ends == otherEnds:

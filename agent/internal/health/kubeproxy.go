@@ -25,8 +25,8 @@ const kubeProxyTimeout = time.Minute
 // KubeProxy leaves the health check ports to kube-proxy while the node has one.
 // Waiting for a port to be taken would not do, because either may start first.
 //
-// It is recognized by its pod in kube-system, unless that has terminated, or by proxyModeURL, as on
-// k3s.
+// A node's kube-proxy is recognized by its pod in kube-system, unless that has terminated, or
+// by proxyModeURL, as on k3s.
 type KubeProxy struct {
 	// findPod is valid once listed is closed.
 	findPod func() (pod watch.KubeProxyPod, changed <-chan struct{})

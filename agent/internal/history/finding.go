@@ -63,8 +63,6 @@ func newFinding(readings []reading, now time.Time) *finding {
 }
 
 // restoredFinding returns the finding behind a saved condition, or nil.
-// A restarted agent waits up to 30 s for its proxy and for gossip before it judges a Service
-// that was in trouble.
 func restoredFinding(c condition) *finding {
 	f := &finding{suspects: map[string]*suspect{}, to: c.To, outdated: len(c.Doubted) > 0, counted: map[source]counters{}}
 	for _, cluster := range c.Doubted {
@@ -88,9 +86,10 @@ func (f *finding) inherited() bool { return f.source == source{} }
 // update takes the readings of the Service's sources. Those of a silent proxy are missing.
 //
 // A cluster has recovered once the proxy no longer avoids it and minServed requests have
-// succeeded with at most 5% failing, or one health check has passed. A finding is outdated
-// after 30 s with neither that nor a confirmation, which a proxy without requests for 2
-// minutes does not give. It may be dated up to 15 s late, or 30 s if the proxy was slow.
+// succeeded with at most 5% failing, or one health check has passed. A finding becomes
+// outdated after maxAge with neither a recovery nor a confirmation. A proxy stops confirming
+// it after 2 minutes without requests. Proxies are polled, so a finding may be dated up to
+// 15 s late, or 30 s if the proxy was slow.
 func (f *finding) update(readings []reading, now time.Time) {
 	for _, one := range slices.SortedFunc(slices.Values(readings), compareSources) {
 		if f.inherited() || f.source == one.source {

@@ -84,7 +84,8 @@ func (r *Recorder) observeService(read statedb.ReadTxn, name lb.Name, now time.T
 }
 
 // awaitsEvidence reports whether a new agent has yet to learn if a saved trouble lasts. Until
-// its proxy has reported, and gossip has a verdict, the tables show every cluster as well.
+// its proxy has reported, and gossip has a verdict, the tables show every cluster as well. The
+// agent waits for up to 30 s.
 func (r *Recorder) awaitsEvidence(read statedb.ReadTxn, name lb.Name, next condition) bool {
 	s := r.tracker.subjects[key{Service: name.String()}]
 	if s == nil || !s.inherited {
@@ -145,12 +146,11 @@ func (r *Recorder) addDoubt(name lb.Name, next *condition, previous condition, d
 
 // serviceCondition compares where a Service's traffic goes with where it would go without
 // faults. A cluster that has never had backends is not missed, whatever the preference says:
-// "affinity: local" is common in clusters that only have clients.
+// "affinity: local" is common in clusters that only have clients. A new node thus does not
+// miss a cluster whose backends were already gone.
 //
-// The Kind is empty for a Service that has no backends and misses none.
-// A new node thus does not miss a cluster whose backends were already gone. A Service with
-// several ports is judged by the first that has backends, but a proxy's findings count for any
-// port.
+// The Kind is empty for a Service that has no backends and misses none. A Service with several
+// ports is judged by the first that has backends, but a proxy's findings count for any port.
 func serviceCondition(f serviceFacts, previous condition, now time.Time) api.Event {
 	remembered := func(cluster string) bool {
 		wasLost := slices.ContainsFunc(previous.Lost, func(l api.LostCluster) bool { return l.Cluster == cluster })

@@ -58,9 +58,9 @@ func check(ctx context.Context, s *spec, ep identity.Endpoint, forwards []identi
 	return checkHTTP(ctx, "http://"+netip.AddrPortFrom(ip, s.Health.Port).String()+s.Health.HTTP)
 }
 
-// checkPort probes TCP along the clients' path. UDP has no probe that every server
-// responds to, so an open socket must do.
-// The handshake is not completed, so the server logs nothing.
+// checkPort probes TCP along the clients' path. UDP has no probe that every server responds
+// to, so an open socket must do. The TCP probe does not complete the handshake, so the server
+// logs nothing.
 func checkPort(ctx context.Context, ep identity.Endpoint, f identity.Forward) (failed error) {
 	if f.Protocol == l4.TCP {
 		failed = host.ProbeAsForwarder(ctx, ep, f.To)
@@ -75,9 +75,9 @@ func checkPort(ctx context.Context, ep identity.Endpoint, f identity.Forward) (f
 	return explain(f, bound, failed)
 }
 
-// explain combines a port's listeners with the result of its probe.
-// A server is never tried at 127.0.0.1 unasked: a stopped reverse proxy would reveal the
-// server behind it.
+// explain combines a port's listeners with the result of its probe. It only suggests a
+// loopback address. If the agent fell back to one by itself, a stopped reverse proxy would
+// expose the server behind it.
 func explain(f identity.Forward, bound []netip.Addr, failed error) error {
 	socket := socketName(f.Protocol, f.Port)
 	switch {

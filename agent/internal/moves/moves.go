@@ -11,9 +11,9 @@
 // to any pod. So the datapath asks the backend's node first, unless this agent
 // vouches for its entries.
 //
-// An old pod that comes back stays disconnected from other clusters, and its node's status
-// names it. A node whose agent is down learns of no new nodes, pod CIDRs, identities or
-// backends.
+// If a pod comes back after its address has passed to another, it stays disconnected from
+// other clusters, and its node's status names it. A node whose agent is down learns of no new
+// nodes, pod CIDRs, identities or backends.
 package moves
 
 import (
@@ -34,8 +34,8 @@ const (
 	interval = 500 * time.Millisecond
 	// lease is how long after an agent's crash its entries cannot be replaced.
 	lease = 2 * time.Second
-	// grace is how long an address that the datapath has learned may differ from the tables.
-	// The datapath learns at most 4,096 addresses per cluster.
+	// grace is how long an address that the datapath has learned may differ from
+	// the tables.
 	grace = 10 * time.Second
 	// announceFor covers packet loss, the other node's lease, and the time that
 	// it takes to find out that its agent is down.
@@ -246,10 +246,10 @@ type recipient struct {
 
 func recipientOf(n identity.Node) recipient { return recipient{n.PodSide(), n.IDAlias.KnownAs} }
 
-// recipients returns the nodes that may forward packets while their agent does not run.
-// With wholeCluster, that may be any node of this cluster. An agent that has rebooted does
-// not know which others are down, so in its first minute it sends each message once to
-// every node of its cluster.
+// recipients returns the nodes that may forward packets while their agent does not run. With
+// wholeCluster, that may be any node of this cluster. An agent that has just started does not
+// know which others are down, so in its first minute it sends each new message once to every
+// node of its cluster.
 func (m *mover) recipients(read statedb.ReadTxn, wholeCluster bool) (all []recipient) {
 	t := m.Tables
 	down := map[identity.NodeName]recipient{}

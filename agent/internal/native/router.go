@@ -5,8 +5,8 @@
 // It does no I/O except through [Kernel], takes the time as an input, and must not
 // depend on etcd.
 //
-// The tunnel also keeps fragments, ICMP errors, and packets with IP options or a TTL of at
-// most 32. When a pod gets its first policy with an ipBlock, its connections from node ports
+// Fragments, ICMP errors, and packets with IP options or a TTL of at most 32 always take the
+// tunnel. When a pod gets its first policy with an ipBlock, its connections from node ports
 // stall for about 2 s, until the tunnel has carried their clients' addresses.
 //
 // Only unencrypted pairs of nodes take part. Hellos, acknowledgments, announcements and a

@@ -44,7 +44,7 @@ func Unwatched(self identity.NodeName, nodes []identity.Liveness, accused Accusa
 // Merge applies this node's verdicts to gossip's rows. An accusation quarantines
 // a node at once, because gossip is usually faster, but probes have the last word.
 //
-// A probe's reply overrides gossip's report, which takes one RTT.
+// A false accusation thus lasts for one RTT, until the node has replied to a probe.
 func Merge(nodes []identity.Liveness, accused Accusations, verdicts map[identity.NodeName]Verdict) []identity.Liveness {
 	rows := slices.Clone(nodes)
 	listed := make(map[identity.NodeName]bool, len(verdicts))

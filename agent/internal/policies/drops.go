@@ -15,10 +15,9 @@ import (
 	"causeway/policy"
 )
 
-// historyWindow is how far back drops are listed and policy try looks for
-// connections.
-// Policy try knows up to 16,384 flows of that time, each two ends and a TCP or UDP port, and
-// all open TCP connections.
+// historyWindow is how far back drops are listed and policy try looks for connections. The
+// kernel records up to 16,384 flows of that time, where a flow is a pair of ends and a TCP or
+// UDP port. Policy try also knows all open TCP connections.
 const historyWindow = time.Hour
 
 // seenFlow is a connection that the kernel has recorded, with its ends resolved.

@@ -11,12 +11,13 @@ import (
 
 // maxGap is the longest time between two reports from which a change is still dated. It
 // covers Prometheus' default scrape interval.
-// Such an age is shown once it is three intervals old. Lost clusters, nodes, paths and etcds,
-// drains and some retried tasks have their own dates.
 const maxGap = 90 * time.Second
 
 // ages dates states that are computed only on request, by comparing each report with the one
 // before. A state that began while nobody asked has no age.
+//
+// An age is shown once it is three times the gap between those two reports. Problems of lost
+// clusters, nodes, paths and etcds, of drains and of some retried tasks have their own dates.
 type ages[State comparable] struct {
 	mu     sync.Mutex
 	asked  time.Time

@@ -40,9 +40,9 @@ type FailbackConfig struct {
 // connections to the clusters after that one. It saves no state: a new agent sweeps
 // once, which also covers a failback that happened while none was running.
 //
-// A sweep waits until new connections go to the selected cluster and its node has answered a probe,
-// so that a client can reconnect at once. A new agent's begins after 3 s, once it has read its own
-// cluster's etcd and the selected one's.
+// A sweep waits until new connections go to the selected cluster and its node has answered a
+// probe, so that a client can reconnect at once. A new agent's first sweep begins after 3 s,
+// once the agent has read its own cluster's etcd and the selected one's.
 type Failbacks struct {
 	cfg FailbackConfig
 

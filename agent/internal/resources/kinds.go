@@ -111,9 +111,9 @@ var kinds = map[string]kind{
 		effect: "policies treat further node IPs as world",
 		advice: "allow them by CIDR",
 	},
-	// Without its DNS answer, a new FQDN rule applies once the pod resolves the name again. The
-	// kernel evicts the least recently seen flow summaries, history, denials and affinity sessions
-	// without counting them, so those report no losses.
+	// If a cached DNS answer is lost, a new FQDN rule applies only once the pod resolves the
+	// name again. The kernel evicts the least recently seen flow summaries, history, denials
+	// and affinity sessions without counting them, so those report no losses.
 	"dns-answers":      {bestEffort: true},
 	"flow-connections": {bestEffort: true},
 	"flow-summaries":   {bestEffort: true},

@@ -27,9 +27,9 @@ const (
 	nameAllBundles = "ALL"
 )
 
-// wantsValidator reports whether a client is an Envoy with the SPIFFE validator,
-// and has not opted out of it.
-// Other clients, and Envoy before 1.18, get a plain trusted_ca, except for ALL.
+// wantsValidator reports whether a client is an Envoy with the SPIFFE validator, and has not
+// opted out of it. Other clients, and Envoy before 1.18, get a plain trusted_ca, except in the
+// secret named ALL.
 func wantsValidator(node *corev3.Node) bool {
 	optOut := node.GetMetadata().GetFields()["disable_spiffe_cert_validation"]
 	if optOut.GetBoolValue() || optOut.GetStringValue() == "true" {

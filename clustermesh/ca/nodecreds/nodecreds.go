@@ -84,9 +84,9 @@ func (c Claims) overlap(other Claims) string {
 	return ""
 }
 
-// Grant is the record of a node that has a credential. Nodes cannot write it. The claims
-// are here and not in the certificate, because a connection keeps that for as long as it is
-// open.
+// Grant is the record of a node that has a credential. Nodes cannot write it. The claims are
+// here and not in the certificate, because a connection keeps its certificate for as long as
+// it is open.
 type Grant struct {
 	Node string `json:"node"`
 	User string `json:"user"`

@@ -5,7 +5,7 @@
 // Describe what is in use in a [Plan], and call [Plan.Assign].
 //
 // Aliases avoid all clusters' CIDRs, node IPs and tunnel addresses, masquerade.exclude, and
-// the nodes' routes and connections. If a later one is the first for a peer's pods, their
+// the nodes' routes and connections. If a connected peer's pods get their first alias, their
 // traffic is dropped for some seconds. A node that later gets a subnet in a peer's real CIDR
 // does not serve the peer's cluster IPs there.
 package addressplan

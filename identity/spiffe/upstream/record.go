@@ -32,9 +32,9 @@ type Intermediate struct {
 // Usable reports whether in exists and has not expired.
 func (in *Intermediate) Usable(now time.Time) bool { return in != nil && now.Before(in.Expires) }
 
-// renewAt leaves two thirds of the granted lifetime for retries.
-// They start after 5 s, and come at least every 10 minutes. A renewed workload CA signs after
-// a minute, to allow for clock skew.
+// renewAt leaves two thirds of the granted lifetime for retries. They start after 5 s, and
+// come at least every 10 minutes. A renewed intermediate begins to sign after a minute, to
+// allow for clock skew.
 func (in *Intermediate) renewAt() time.Time { return in.Obtained.Add(in.Expires.Sub(in.Obtained) / 3) }
 
 // Record is the stored state of an upstream's intermediates.

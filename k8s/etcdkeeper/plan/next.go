@@ -29,9 +29,9 @@ type Step struct {
 	// Index is the slot for Promote and Remove. Successor takes over if the
 	// removed member is the leader.
 	Index, Successor int
-	// Reason is for an Event, and empty for mere bookkeeping. Loss is true if
-	// acknowledged writes may be lost.
-	// A sole member that restarts by itself on an empty directory causes no Step.
+	// Reason is for an Event, and empty for mere bookkeeping. Loss is true if acknowledged
+	// writes may be lost. There is no Event if a sole member restarts by itself on an empty
+	// directory.
 	Reason string
 	Loss   bool
 }

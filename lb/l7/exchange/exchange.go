@@ -136,8 +136,9 @@ type Limits struct {
 	StallTimeout time.Duration
 	// ConnectTimeout is for a nearby backend. It grows with the RTT.
 	ConnectTimeout time.Duration
-	// UpstreamGreeting is the timeout for an HTTP/2 backend's initial SETTINGS.
-	// The default matches gRPC clients.
+	// UpstreamGreeting is the timeout for an HTTP/2 backend's initial SETTINGS. The default
+	// matches gRPC clients. A backend that misses it has failed to connect, before any request
+	// is sent.
 	UpstreamGreeting time.Duration
 	// UpstreamIdle is how long a connection to a backend is kept without a request.
 	UpstreamIdle time.Duration

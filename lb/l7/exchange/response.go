@@ -128,6 +128,9 @@ func (p *Plan) ErrorBody(status int, reason string) []byte {
 	return []byte(reason + "\n")
 }
 
+// startCompression compresses a response if it qualifies. A compressed response keeps its
+// trailers, and loses Content-Length and Accept-Ranges. Every eligible one gets "Vary:
+// Accept-Encoding", whether it is compressed or not.
 func (p *Plan) startCompression(r Response, header func(name string) string) {
 	c := p.Compression
 	switch {

@@ -40,8 +40,8 @@ const (
 	NoBackend        ID = "no-backend"
 	BackendsWithheld ID = problem.Withheld
 	WrongPort        ID = "wrong-port"
-	// PortClosed means that no backend is known to have ever accepted a connection, unlike
-	// BackendStopped.
+	// PortClosed and BackendStopped mean that backends refuse connections. With PortClosed, no
+	// backend is known to have ever accepted one.
 	PortClosed          ID = "port-closed"
 	BackendStopped      ID = "backend-stopped"
 	BackendSilent       ID = "backend-silent"
@@ -82,8 +82,9 @@ type Impact string
 
 // Impacts, from worst to least.
 const (
-	// Failing means that a live check fails, or that clients keep failing.
-	// They do if at least 3 and 5% of their attempts fail, or half of them.
+	// Failing means that a live check fails, or that clients keep failing. Clients keep
+	// failing if their attempts meet [flow.Tally.Failing]'s threshold, or if at least half of
+	// them fail.
 	Failing Impact = "failing"
 	// Degraded is a fault that is not known to make clients fail.
 	Degraded Impact = "degraded"

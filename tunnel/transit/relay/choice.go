@@ -20,10 +20,6 @@ const mbit = 125_000
 const (
 	// A comparison runs at headroom times the current rate, within these limits.
 	// It is skipped if that is not at least twice the current rate.
-	//
-	// The limits are 4 and 25 Mbit/s. To be avoided, UDP must also lose four times what TCP
-	// lost, and it returns below 1.5 times that. TCP's loss is its retransmissions or, if
-	// higher, the round trips with segments out of order.
 	headroom                 = 3
 	minTestRate, maxTestRate = 4 * mbit, 25 * mbit
 	// lightTestRate is for heavy loss on a link that has no such headroom.
@@ -31,8 +27,9 @@ const (
 	// UDP that delivers fastRate is good enough, whatever it loses.
 	fastRate = 100 * mbit
 
-	// UDP is avoided once a test loses leaveLoss, and until one loses less than
-	// returnLoss.
+	// UDP is avoided once a test loses leaveLoss, and until one loses less than returnLoss.
+	// The limits rise to 4 and 1.5 times TCP's loss, if that is more. TCP's loss is the share
+	// of its retransmissions or, if higher, of its round trips with segments out of order.
 	leaveLoss, returnLoss = 0.10, 0.06
 	// During a test, a policer that limits the current rate drops at least half of the share
 	// that it passed before. Less than policerLoss may be random loss that has just begun.

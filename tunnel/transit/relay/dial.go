@@ -56,10 +56,9 @@ func redialDelay(round int, linked bool) time.Duration {
 	return min(quick<<min(max(round-quickRounds, 0), 5), 2*time.Second)
 }
 
-// outageRedialDelay limits the time between rounds after the last link was lost. A peer
-// that restarts cannot dial back, so its recovery waits for a round. A TCP attempt that
-// hangs holds a slot for connectTimeout, so those are rarer. The limit is 200 ms, or 500 ms
-// over TCP, for a minute.
+// outageRedialDelay limits the time between rounds after the last link was
+// lost. A peer that restarts cannot dial back, so its recovery waits for a round.
+// A TCP attempt that hangs holds a slot for connectTimeout, so those are rarer.
 func outageRedialDelay(k kind, outage time.Duration) time.Duration {
 	switch {
 	case outage > time.Minute:

@@ -11,9 +11,9 @@ import (
 	"causeway/tunnel/transit/internal/wire"
 )
 
-// Limits of a TCP link's queue. Dropping early tells the pods' own TCP to slow down, and a
-// long queue would only add latency. Data may wait for maxQueueDelay plus the round trip
-// that it takes to recover a lost segment. Probes overtake it.
+// Limits of a TCP link's queue. Dropping early tells the pods' own TCP to slow
+// down, and a long queue would only add latency. Data may wait for maxQueueDelay
+// plus the round trip that it takes to recover a lost segment.
 const (
 	maxQueuedBytes   = 4 << 20
 	maxQueuedRecords = 1024

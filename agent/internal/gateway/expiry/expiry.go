@@ -123,6 +123,11 @@ func problemOf(c api.UsedCertificate, now time.Time) problem.Problem {
 }
 
 // Name identifies a certificate in problems and metrics, as KIND/NAMESPACE/NAME[:ROLE].
+//
+// For example, a key pair is Secret/shop/tls, and its intermediate CA, if that expires first,
+// is Secret/shop/tls:issuer. The CAs for clients are Gateway/shop/edge:client-cas, or have the
+// route's or Ingress's name. Those for a backend or an authorization server are
+// Service/shop/api:backend-cas.
 func Name(c api.UsedCertificate) string {
 	if c.Role == api.RoleKeyPair {
 		return c.String()

@@ -141,11 +141,6 @@ func (w *walk) dates(form, pem string, parse func([]byte) []api.UsedCertificate)
 
 // add records that the current row depends on a certificate. Of an object's bundles for one
 // role, the first to expire counts.
-//
-// Metrics name a certificate like Secret/shop/tls, and its intermediate CA, if that expires first,
-// Secret/shop/tls:issuer. The CAs for clients are Gateway/shop/edge:client-cas, or have the route's
-// or Ingress's name. Those for a backend or an authorization server are
-// Service/shop/api:backend-cas.
 func (w *walk) add(c api.UsedCertificate) {
 	u := use{c.ObjectRef, c.Role}
 	known := w.found[u]

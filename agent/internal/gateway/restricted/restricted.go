@@ -6,9 +6,9 @@
 // It only reads tables, and reaches the kernel through functions. Package lb
 // decides which frontends are restricted.
 //
-// A Service or port that is created or renamed after its access control is closed until the
-// controller has seen it. A starting agent programs Services only after it has read their access
-// controls, from etcd or else from its saved copy.
+// If a Service or port is created or renamed later than its access control, it stays closed
+// until the controller has seen it. A starting agent programs Services only after it has read
+// their access controls, from etcd or else from its saved copy.
 package restricted
 
 import (

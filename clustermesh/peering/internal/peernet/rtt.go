@@ -32,10 +32,12 @@ func (n *Network) RTT(cluster string) time.Duration {
 	return 0
 }
 
-// Timeout returns the timeout of some round trips to a cluster.
-// An unknown RTT counts as 800 ms. A path probe adds 2 round trips to its 3 s, a watch on a
-// peer's etcd 8 to 4 s, troubleshoot 46 to 10 s, and disconnect 14. connect gives up on a
-// silent peer after 5 s, or 13 s with a transit address.
+// Timeout returns the timeout of some round trips to a cluster. An unknown RTT counts as
+// 800 ms.
+//
+// For example, a path probe gives up on a silent peer after 3 s plus 2 RTTs, a watch on its
+// etcd after 4 s plus 8 RTTs, and troubleshoot after 9.5 s plus 46 RTTs. A disconnect adds
+// 14 RTTs to its timeout. A connect gives up after 5 s, or 13 s with a transit address.
 func (n *Network) Timeout(cluster string, base time.Duration, trips int) time.Duration {
 	return rtt.Timeout(base, n.RTT(cluster), trips)
 }

@@ -55,9 +55,10 @@ func (r *resolver) lookup(ctx context.Context, q Question) (answer, error) {
 // resolver, may not know a private zone, or may have other addresses for it. So its answer
 // counts only while all servers before it are down, and cannot say that there is no address.
 //
-// A server is down after three failed lookups in a row, and the name is then looked up at least
-// every 5 s. The addresses go after three negative answers in a row from the first server, where a
-// cached copy counts again only after its SOA's TTL, or after 5 minutes.
+// A server is down after three failed lookups in a row, and the name is then looked up at
+// least every 5 s. A name's addresses are withdrawn after three negative answers in a row from
+// the first server. A cached copy of such an answer counts again only after its SOA's TTL, or
+// after 5 minutes.
 func (r *resolver) askInOrder(ctx context.Context, servers []string, port string, q Question) (answer, error) {
 	if r.failures == nil {
 		r.failures = map[string]int{}

@@ -22,6 +22,10 @@ import (
 
 // CheckCIDRs rejects pod and Service CIDRs that the cluster contradicts. For
 // installed ones it only warns, so that one odd node cannot block an upgrade.
+//
+// The pod CIDRs must cover every Node's CIDRs but not its IP. In a cluster that is routed by
+// address, they must contain some running pod. The Service CIDRs must cover the API server's,
+// and contain no node or pod.
 func (det Detector) CheckCIDRs(ctx context.Context, has *options.Options, o options.Options, f *Findings) error {
 	s, err := podnetwork.Take(ctx, det.api)
 	if err != nil || len(s.Nodes) == 0 { // A manifest may be meant for another cluster.

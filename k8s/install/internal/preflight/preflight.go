@@ -41,10 +41,6 @@ func (pf Checker) Of(has *options.Options) Checker {
 }
 
 // CheckCluster runs the checks that the user may skip, and returns all failures together.
-//
-// Among them, the pod CIDRs must cover every Node's CIDRs but not its IP, or when routed by
-// address some running pod. The Service CIDRs must cover the API server's, and no node or pod.
-// Installed CIDRs only cause a warning. An unfinished uninstall fails too.
 func (pf Checker) CheckCluster(ctx context.Context, o options.Options) error {
 	server, err := pf.api.Version(ctx)
 	if err != nil {

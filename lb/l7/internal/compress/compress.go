@@ -36,9 +36,6 @@ type writer interface {
 }
 
 // Encoder compresses one body.
-//
-// The response keeps its trailers, and loses Content-Length and Accept-Ranges. Every eligible one
-// gets "Vary: Accept-Encoding", whether it is compressed or not.
 type Encoder struct {
 	w    writer
 	out  bytes.Buffer

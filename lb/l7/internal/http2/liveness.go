@@ -5,8 +5,6 @@ import "time"
 // liveness is the sweeper's liveness state for a backend connection. A
 // connection that a firewall has dropped, or whose node is cut off, looks open
 // for many minutes.
-//
-// A backend that sends no SETTINGS within 20 s has failed to connect, before any request is sent.
 type liveness struct {
 	silentSince time.Time // start of an unexpected silence, or zero
 	probeSent   time.Time // send time of the unanswered probe, or zero
@@ -40,9 +38,10 @@ func (u *upstream) noteMessage() {
 // checkLiveness probes a silent backend, and abandons the connection if it does not
 // respond. next is the next stream ID, and hasStreams is set if streams are open.
 //
-// By default, the first PING follows 5 s of silence, and without client keepalive the next ones are
-// pingInterval apart. Unanswered, it stops new streams after another 5 s, and fails the open ones
-// after 30 s. For translated requests, only those 30 s apply.
+// By default, the first PING follows 5 s of silence. Without client keepalive or new streams,
+// the next ones are pingInterval apart. If a PING is not answered, the connection gets no new
+// streams after another 5 s, and its open ones fail after 30 s. For requests that are
+// translated from HTTP/1, only those 30 s apply.
 func (u *upstream) checkLiveness(b *batch, now time.Time, next uint32, hasStreams, retired bool) {
 	p := &u.liveness
 	silence := u.limits.UpstreamSilence

@@ -8,7 +8,8 @@ import (
 const (
 	// maxExtraPerStream limits the extra window of one body.
 	//
-	// Distant clients and backends get one, and so do response headers over 64 KiB.
+	// Bodies from distant clients and backends get an extra window. Response headers over
+	// 64 KiB are charged to the same budgets.
 	maxExtraPerStream = 16 << 20
 	// maxExtraPerClient limits the extra windows of one client connection, and
 	// maxExtraTotal those of all clients. That much more may be buffered for

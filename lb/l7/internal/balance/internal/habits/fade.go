@@ -24,8 +24,9 @@ type drought struct {
 
 // fades records an overdue answer, and reports whether the path has now lost its habit.
 //
-// The drought must last at least a minute, and only clients that wait over 3 s count. A hang of all
-// clusters then stops being reported too, which comes soon only on a proxy that had just started.
+// The drought must last as long as the path had been answered before, and at least a minute.
+// Only clients that wait over 3 s count. Once the habit is lost, a hang of all clusters is no
+// longer reported either. That happens soon only on a proxy that had just started.
 func (s *store) fades(keys Keys, d *Departure) bool {
 	if d.Owed || d.Now.Sub(d.Began) <= prompt {
 		return false // No watch looks like that.

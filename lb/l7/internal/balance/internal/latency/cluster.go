@@ -212,7 +212,7 @@ func (c *Cluster) failsMore(margin float64) bool {
 // tolerance returns the latency above which a later cluster is clearly faster,
 // or false if none can take over. One with many more errors cannot.
 //
-// The margin covers 2 ms, an eighth of the backends' own time and the usual jitter.
+// The margin is the largest of 2 ms, an eighth of the backends' own time and the usual jitter.
 func (c *Cluster) tolerance() (limit time.Duration, ok bool) {
 	for _, other := range c.Later {
 		if other.failures > c.failures+0.15 || other.rejections > c.rejections+0.4 {
