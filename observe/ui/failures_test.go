@@ -202,3 +202,15 @@ func TestErrorsTileHasEveryKindOfFailure(t *testing.T) {
 		}
 	}
 }
+
+func TestDropsCountEachConnectionOnce(t *testing.T) {
+	for want, tally := range map[string]flow.Tally{
+		"12 denied":         {Connections: 12, Drops: 70, Denials: 70, Failures: flow.Failures{Denied: 12}},
+		"3 dropped":         {Connections: 9, Drops: 8, Denials: 4, Failures: flow.Failures{Denied: 1, Dropped: 2}},
+		"5 packets dropped": {Connections: 9, Drops: 5},
+	} {
+		if got := ratesOf(tally, time.Minute).Drops; got != want {
+			t.Errorf("%+v is shown as %q, want %q", tally, got, want)
+		}
+	}
+}

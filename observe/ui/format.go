@@ -195,11 +195,22 @@ func ratesOf(t flow.Tally, window time.Duration) (r rates) {
 		r.Tone = r.ErrorTone
 	}
 	if t.Drops > 0 {
-		r.Drops = strconv.FormatUint(t.Drops, 10) + " dropped"
+		r.Drops = dropsText(t)
 		r.Tone = bad
-		if t.Denials == t.Drops {
-			r.Drops = strconv.FormatUint(t.Drops, 10) + " denied"
-		}
 	}
 	return r
+}
+
+// dropsText counts the connections and requests that drops have failed, as the rest of a page
+// does: a client repeats a denied SYN several times. Only other drops are counted in packets.
+func dropsText(t flow.Tally) string {
+	verb := " dropped"
+	if t.Denials == t.Drops {
+		verb = " denied"
+	}
+
+	if failed := t.Failures.Denied + t.Failures.Dropped; failed > 0 {
+		return strconv.FormatUint(failed, 10) + verb
+	}
+	return plural(t.Drops, "packet") + verb
 }
