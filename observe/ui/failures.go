@@ -85,6 +85,8 @@ type demand struct {
 	clients map[flow.Vertex]flow.Tally
 	// failedAt counts the failures by the destination's cluster.
 	failedAt map[string]uint64
+	// through has the Services by which clients have sent a workload the requests that it denies.
+	through []string
 }
 
 // failsMostlyAt reports whether most failures were of traffic to some clusters.
@@ -184,6 +186,13 @@ func trafficOf(g flow.Graph) traffic {
 		d.failedAt[e.To.Cluster] += e.Failures.Total()
 		d.clients[e.From] = servicemap.Sum(d.clients[e.From], e.Tally)
 	}
+
+	// An HTTP rule's denials count at the backend, whose node does not know the Service.
+	for _, e := range g.Edges {
+		if d := t.demands[target{vertex: e.To}]; d != nil && e.Service != "" && e.Denials > 0 && e.Failures.Denied == 0 {
+			d.through = append(d.through, e.Service)
+		}
+	}
 	return t
 }
 
@@ -241,6 +250,9 @@ func (m *mesh) trafficProblem(d *demand, window time.Duration) *problemCard {
 	p := &problemCard{Key: elementID("traffic", d.target), Title: d.name(), Tone: warn, subject: d.name()}
 	p.add(problemMessage{Text: fmt.Sprintf("Failures in the last %s: %s. From %s.",
 		period(window), strings.Join(kinds, ", "), some(names))})
+	if services := slices.Compact(slices.Sorted(slices.Values(d.through))); len(services) > 0 {
+		p.add(problemMessage{Text: fmt.Sprintf("The denied requests came through the Service %s.", some(services))})
+	}
 	p.denials = d.severity() == onlyDenials
 	if p.denials {
 		p.Advice = "If the denials are not intended, find their policy under Recent drops."

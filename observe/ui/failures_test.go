@@ -2,6 +2,7 @@ package ui
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -205,12 +206,25 @@ func TestErrorsTileHasEveryKindOfFailure(t *testing.T) {
 
 func TestDropsCountEachConnectionOnce(t *testing.T) {
 	for want, tally := range map[string]flow.Tally{
-		"12 denied":         {Connections: 12, Drops: 70, Denials: 70, Failures: flow.Failures{Denied: 12}},
-		"3 dropped":         {Connections: 9, Drops: 8, Denials: 4, Failures: flow.Failures{Denied: 1, Dropped: 2}},
-		"5 packets dropped": {Connections: 9, Drops: 5},
+		"12 denied": {Connections: 12, Drops: 70, Denials: 70, Failures: flow.Failures{Denied: 12}},
+		"3 dropped": {Connections: 9, Drops: 8, Denials: 4, Failures: flow.Failures{Denied: 1, Dropped: 2}},
+		"5 dropped": {Connections: 9, Drops: 5},
 	} {
 		if got := ratesOf(tally, time.Minute).Drops; got != want {
 			t.Errorf("%+v is shown as %q, want %q", tally, got, want)
 		}
+	}
+}
+
+func TestDenialsOfAnHTTPRuleNameTheirService(t *testing.T) {
+	from := flow.Vertex{Cluster: "east", Namespace: "shop", Workload: "web"}
+	to := flow.Vertex{Cluster: "west", Namespace: "shop", Workload: "db"}
+	failing := trafficOf(flow.Graph{Edges: []flow.Edge{
+		{From: from, To: to, Service: "shop/orders", Tally: flow.Tally{Connections: 9, Drops: 9, Denials: 9}},
+		{From: from, To: to, Tally: flow.Tally{Requests: 9, Failures: flow.Failures{Denied: 9}}},
+	}}).failing()
+
+	if len(failing) != 1 || !slices.Equal(failing[0].through, []string{"shop/orders"}) {
+		t.Errorf("the failing targets are %+v, want db through shop/orders", failing)
 	}
 }

@@ -1,6 +1,7 @@
 package ui
 
 import (
+	"cmp"
 	"fmt"
 	"html/template"
 	"math"
@@ -202,15 +203,13 @@ func ratesOf(t flow.Tally, window time.Duration) (r rates) {
 }
 
 // dropsText counts the connections and requests that drops have failed, as the rest of a page
-// does: a client repeats a denied SYN several times. Only other drops are counted in packets.
+// does: a client repeats a denied SYN several times. Only where none has failed does each drop count.
 func dropsText(t flow.Tally) string {
 	verb := " dropped"
 	if t.Denials == t.Drops {
 		verb = " denied"
 	}
 
-	if failed := t.Failures.Denied + t.Failures.Dropped; failed > 0 {
-		return strconv.FormatUint(failed, 10) + verb
-	}
-	return plural(t.Drops, "packet") + verb
+	failed := t.Failures.Denied + t.Failures.Dropped
+	return strconv.FormatUint(cmp.Or(failed, t.Drops), 10) + verb
 }

@@ -79,8 +79,8 @@ func certificateExpires(o *outageRow) {
 	pair := newSignedPair(o.T, time.Now().Add(20*time.Second), inspectedName)
 	results, err := client.ApplyGatewayObjects(o.Context(), []byte(pair.secret(o.name)), "default")
 	o.must(err)
-	if !strings.Contains(fmt.Sprint(results), name+" expires at") {
-		o.Errorf("apply does not warn: %+v", results)
+	if !strings.Contains(fmt.Sprint(results[0].Problems), name+" expires at") {
+		o.Errorf("apply does not warn: %q", results[0].Problems)
 	}
 	o.behindGateway("protocol: HTTPS, tls: {certificateRefs: [{name: "+o.name+"}]}", o.name, trusting(pair))
 

@@ -67,6 +67,12 @@ func TestStatusOutlivesNoFault(t *testing.T) {
 		}
 		return ""
 	})
+
+	// Without Kubernetes, only etcd had the Service, and the status asks to apply it again.
+	survivor := m.bed.Client("east", "node1")
+	defer survivor.Close()
+	_, err := survivor.ApplyServices(t.Context(), []byte(shop))
+	m.inject(err)
 	awaitCluster("ok=true answered=1")
 	m.command("west/node1", "clustermesh", "status", "--wait", "2m")
 }

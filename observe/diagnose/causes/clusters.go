@@ -103,9 +103,10 @@ func (d *diagnosis) reportAgentsDown(peer string) {
 		d.failsNow(func(a *attempt) bool { return a.to.Cluster == peer && a.failure == outcome.FailureUnanswered }) {
 		impact = Failing
 	}
-	d.state(PeerAgentsDown, impact, blocker, d.subject, fmt.Sprintf("no agent of %s is in the mesh, so its backends "+
+	found := d.state(PeerAgentsDown, impact, blocker, d.subject, fmt.Sprintf("no agent of %s is in the mesh, so its backends "+
 		"are not updated: pods that have been replaced still get connections, and new ones get none", peer),
 		"start the agents in "+peer+", or else run clustermesh troubleshoot "+peer)
+	found.peer = peer
 }
 
 // justReached shows that a failed probe is a policy's doing, which a peer without

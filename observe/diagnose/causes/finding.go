@@ -105,6 +105,8 @@ type finding struct {
 	configured bool
 	// doubtful means that the failures may be normal traffic.
 	doubtful bool
+	// peer is the cluster without agents, for PeerAgentsDown.
+	peer string
 }
 
 // find returns the finding with like's key, which it adds if there is none.
@@ -119,8 +121,8 @@ func (d *diagnosis) find(like finding) *finding {
 }
 
 // state adds the result of a live check.
-func (d *diagnosis) state(id ID, impact Impact, r role, target, text, fix string) {
-	d.find(finding{findingKey: findingKey{id, text, target}, role: r, live: impact, describe: fixed(text, fix)})
+func (d *diagnosis) state(id ID, impact Impact, r role, target, text, fix string) *finding {
+	return d.find(finding{findingKey: findingKey{id, text, target}, role: r, live: impact, describe: fixed(text, fix)})
 }
 
 func fixed(text, fix string) func(*finding) (string, string) {
@@ -163,6 +165,10 @@ func (f *finding) followsFrom(other *finding) bool {
 		return other.id == CertificateExpired && live && f.latest().record.Request == nil
 	case f.id == NodeDown && f.impact == Failing:
 		return other.id == NodeUnreachable
+	case f.id == BackendStopped && other.id == PeerAgentsDown:
+		// A node refuses connections for a pod that is gone, which only an agent would withdraw.
+		elsewhere := func(a *attempt) bool { return a.to.Cluster != other.peer }
+		return len(f.probes) == 0 && !slices.ContainsFunc(f.failures, elsewhere)
 	case f.id == PacketsLost:
 		return other.id == NodeUnreachable || other.id == NodeDown || other.id == PeerDisconnected ||
 			other.id == PeerAgentsDown
