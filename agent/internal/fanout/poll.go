@@ -21,12 +21,15 @@ const (
 	// by an agent that keeps its connection alive without answering: the transport gives up
 	// on a silent one sooner.
 	pollTimeout = 2500 * time.Millisecond
+	// pollTimePerNode extends that in a large cluster, where the first poll spends seconds on
+	// handshakes. A late answer is better than calling healthy nodes unknown.
+	pollTimePerNode = 10 * time.Millisecond
+	// maxPollTimeout is below the time that the CLI waits for an agent.
+	maxPollTimeout = 25 * time.Second
 	// documentPart fits into an item, in base64.
 	documentPart = 16 << 10
 	maxDocument  = 4 << 20
 )
-
-var errLate = fmt.Errorf("no answer within %s", pollTimeout)
 
 // coverage is the nodes that a cluster's answer covers.
 type coverage struct {
@@ -56,7 +59,8 @@ func (m *Mesh) fullName(n Node) string { return m.cfg.Self.Cluster + "/" + n.Nam
 // poll sends each node but this one its request, and passes the documents to accept, one at a
 // time. It returns the nodes that have not answered, by name.
 func poll[T any](ctx context.Context, m *Mesh, nodes []Node, requestOf func(Node) request, accept func(Node, T)) []api.SilentNode {
-	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
+	timeout := min(max(pollTimeout, time.Duration(len(nodes))*pollTimePerNode), maxPollTimeout)
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 
 	var (
@@ -72,7 +76,7 @@ func poll[T any](ctx context.Context, m *Mesh, nodes []Node, requestOf func(Node
 			var document T
 			err := m.readDocument(ctx, n, requestOf(n), &document)
 			if errors.Is(err, context.DeadlineExceeded) && ctx.Err() != nil {
-				err = errLate
+				err = fmt.Errorf("no answer within %s", timeout)
 			}
 
 			mu.Lock()

@@ -284,6 +284,9 @@ func BenchmarkStatusOf1000Nodes(b *testing.B) {
 		s, _, err := east.nodes[0].pollStatus(b.Context())
 		must(b, err)
 		missed = len(s.Findings.Silent) - silent
+		if missed > 0 {
+			b.Errorf("%d healthy nodes count as silent", missed)
+		}
 		if missed == 0 && (len(s.Problems) != 2 || !strings.Contains(s.Problems[0], "east/node0502") || len(s.Degraded) != 1) {
 			b.Fatalf("got %q and %q", s.Problems, s.Degraded)
 		}

@@ -17,9 +17,10 @@ const (
 	// attempt, so that a series of queries waits for a dead node only once.
 	flowTimeoutMemory = 2 * time.Second
 	// maxFlowDials bounds the CPU spent on handshakes. A dial gives up its slot
-	// after flowDialSlot, so that dead nodes do not delay the others.
-	maxFlowDials = 64
-	flowDialSlot = 100 * time.Millisecond
+	// after flowDialSlot, so that dead nodes do not delay the others. So 128 dials start per
+	// second even if none ends, and a busy CPU must manage that many, or all of them time out.
+	maxFlowDials = 32
+	flowDialSlot = 250 * time.Millisecond
 )
 
 // flowPool keeps one connection to each node and peer whose flows are read.
