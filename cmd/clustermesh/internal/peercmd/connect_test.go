@@ -28,7 +28,7 @@ func TestConnectShowsPendingStepOnTerminal(t *testing.T) {
 
 func TestConnectErasesItsProgressLine(t *testing.T) {
 	var out bytes.Buffer
-	v := &phaseView{connectView: &connectView{p: &render.Printer{W: &out}}}
+	v := &phaseView{connectView: &connectView{p: &render.Printer{W: &out}, live: true}}
 	v.waiting(time.Second)
 	v.waiting(6 * time.Second)
 	shown := clitest.WithoutProgress(out.String())
