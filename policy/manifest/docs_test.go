@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"os"
 	"regexp"
+	"strings"
 	"testing"
 
 	"sigs.k8s.io/yaml"
@@ -41,8 +42,13 @@ func TestDocumentedInspections(t *testing.T) {
 	if len(examples) == 0 {
 		t.Fatal("no examples: ", err)
 	}
+
+	policies := [][]byte{inspectedPayments(t, string(page))}
 	for _, example := range examples {
-		text, _ := yaml.YAMLToJSON(example[1]) // Read reports what is wrong.
+		policies = append(policies, example[1])
+	}
+	for _, policy := range policies {
+		text, _ := yaml.YAMLToJSON(policy) // Read reports what is wrong.
 		d, err := Read("east", text)
 		if err != nil {
 			t.Fatal(err)
@@ -51,4 +57,18 @@ func TestDocumentedInspections(t *testing.T) {
 			t.Errorf("%s: error %v, warnings %q", d.Ref, err, p.Warnings)
 		}
 	}
+}
+
+// inspectedPayments edits the policy payments as the page tells its reader to.
+func inspectedPayments(t *testing.T, page string) []byte {
+	t.Helper()
+	head := regexp.MustCompile("```yaml\n([^`]*name: payments,[^`]*)- toFQDNs:").FindStringSubmatch(page)
+	lastRule := regexp.MustCompile("```yaml\n(- toFQDNs:[^`]*)").FindStringSubmatch(page)
+	if head == nil || lastRule == nil {
+		t.Fatal("the page lacks the policy payments, or its rule for inspection")
+	}
+
+	annotated := strings.Replace(head[1], "name: payments,",
+		`name: payments, annotations: {causeway.io/tls-inspection: "true"},`, 1)
+	return []byte(annotated + strings.ReplaceAll(lastRule[1], "\n", "\n  "))
 }
