@@ -71,7 +71,7 @@ func (k *kube) tryKubectlOfPages() {
 	k.must("certs", "authority", "--cluster", "east", "--out", filepath.Join(home, "east-pki"))
 	k.must("connect", "--context", "east", "--to", "west", "--dry-run", "--output-dir", filepath.Join(home, "clusters"))
 	for name, text := range map[string]string{
-		"closed.yaml": examples, "shop.yaml": examples, "credentials": "user:password", "auth": "ann:hash", "ca.crt": "PEM",
+		"closed.yaml": examples, "shop.yaml": examples, "credentials": "user:password", "ca.crt": "PEM",
 	} {
 		if err := os.WriteFile(filepath.Join(home, name), []byte(text), 0o600); err != nil {
 			k.Fatal(err)
@@ -92,7 +92,7 @@ func (k *kube) tryKubectlOfPages() {
 		text := transcript.WithoutTasks(readPage(k.T, page))
 		for _, m := range kubectlLine.FindAllStringSubmatch(text, -1) {
 			command := m[1] + m[2]
-			if filepath.Base(page) == "testbed.md" || tried[command] {
+			if tried[command] {
 				continue
 			}
 			tried[command] = true
@@ -105,9 +105,8 @@ func (k *kube) tryKubectlOfPages() {
 				"PATH="+k.bed.BinDir()+":"+os.Getenv("PATH"), "KUBE_EDITOR=true")
 			out, err := cmd.CombinedOutput()
 			// Helm users create objects that the CLI has already created here. A Peering
-			// would change the mesh; TestKubernetesGitOps covers those. NODE is a placeholder.
+			// would change the mesh; TestKubernetesGitOps covers those.
 			if err != nil && !strings.Contains(string(out), "already exists") &&
-				!strings.Contains(string(out), `nodes "NODE" not found`) &&
 				!strings.Contains(string(out), `peerings.causeway.io "west" not found`) {
 				k.Errorf("%s: %s: %v\n%s", page, command, err, out)
 			}
