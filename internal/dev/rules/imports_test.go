@@ -38,8 +38,8 @@ var layers = []layer{
 	{folders: "kvstore/server", uses: "kvstore/etcd"},
 	{folders: "clustermesh/gossip", uses: "identity"},
 	{folders: "clustermesh", uses: "clustermesh/gossip clustermesh/table kvstore/etcd tunnel/transit"},
-	{folders: "clustermesh/ca", uses: "clustermesh observe/api"},
 	{folders: "clustermesh/servicestate", uses: "clustermesh/table observe/api"},
+	{folders: "clustermesh/ca", uses: "clustermesh clustermesh/servicestate"},
 	{folders: "k8s", uses: "clustermesh/table lb/gateway observe/api"},
 	{folders: "k8s/internal/peerings", uses: "clustermesh k8s"},
 
@@ -50,8 +50,8 @@ var layers = []layer{
 	{folders: "k8s/install k8s/probes k8s/remote k8s/rollback", uses: "deploy k8s/controller/pool k8s/internal/peerings"},
 
 	// The daemons reach each other only through etcd and the node API.
-	{folders: "k8s/controller", uses: "clustermesh/ca clustermesh/servicestate k8s/controller/pool k8s/internal/peerings"},
-	{folders: "agent", uses: "clustermesh/ca clustermesh/servicestate datapath k8s lb/l7 tunnel"},
+	{folders: "k8s/controller", uses: "clustermesh/ca k8s/controller/pool k8s/internal/peerings"},
+	{folders: "agent", uses: "clustermesh/ca datapath k8s lb/l7 tunnel"},
 
 	// Simulation and fault injection, the binary, and code that is not shipped.
 	{folders: "testbed clustermesh/gossip/sim datapath/fault", uses: "agent k8s/controller k8s/install"},
