@@ -246,8 +246,12 @@ func TestConnectionTimeouts(t *testing.T) {
 	n.wantBounded("nat", 0)
 	n.wantBounded("policy_conns", 0)
 	for _, conn := range idle {
-		conn.Write([]byte("?"))
-		if _, err := conn.Read(make([]byte, 1)); !errors.Is(err, unix.ECONNRESET) {
+		// A delayed ACK may have drawn the reset already, and only the first call after it reports it.
+		_, err := conn.Write([]byte("?"))
+		if err == nil {
+			_, err = conn.Read(make([]byte, 1))
+		}
+		if !errors.Is(err, unix.ECONNRESET) {
 			t.Fatalf("an expired connection to %s: %v, want a reset", conn.RemoteAddr(), err)
 		}
 	}
