@@ -165,7 +165,7 @@ type serviceAPIPart struct {
 	proxyView *proxy.View
 	peers     *peers.Peers
 	fanout    *fanout.Mesh
-
+	// serviceViews is set here, for the polls of other nodes.
 	serviceViews *callback[func() []api.ServiceView]
 }
 

@@ -141,6 +141,7 @@ func (a *simAgent) wire(r *runner) {
 	start(r, simPart(a.reportWithheld))
 	start(r, simGatewayAPIPart{&gatewayAPIPart{
 		cfg: cfg, tables: tables, gatewayObjects: gatewayObjects.objects, gatewayRows: rows, policies: a.policies.enforcer,
+		certificates: a.gatewayRows.certificates,
 	}})
 	start(r, simPart(a.startKubernetes))
 
