@@ -158,9 +158,21 @@ func (b *bed) start(node string) *agent {
 	return &agent{Recorder: r, t: b.T, stop: stop}
 }
 
-// lateSecond matches the end of a duration that a late pass has made longer. Whether a
-// change just misses a pass, and waits for the next, depends on the scheduler.
-var lateSecond = regexp.MustCompile(`m1s$`)
+// finalDuration matches the duration at the end of a message.
+var finalDuration = regexp.MustCompile(`[0-9hms]+s$`)
+
+// sameMessage allows got's duration to be a second longer. Whether a change just misses a
+// pass, and waits for the next, depends on the scheduler.
+func sameMessage(got, want string) bool {
+	late := finalDuration.ReplaceAllStringFunc(want, func(text string) string {
+		lasted, err := time.ParseDuration(text)
+		if err != nil {
+			return text
+		}
+		return (lasted + time.Second).String()
+	})
+	return got == want || got == late
+}
 
 // want lets a minute pass, and compares the new events.
 func (a *agent) want(messages ...string) {
@@ -168,10 +180,10 @@ func (a *agent) want(messages ...string) {
 	time.Sleep(time.Minute)
 	var got []string
 	for _, e := range a.NodeEvents(0).Events[a.read:] {
-		got = append(got, lateSecond.ReplaceAllString(e.Describe(), "m0s"))
+		got = append(got, e.Describe())
 	}
 	a.read += len(got)
-	if !slices.Equal(got, messages) {
+	if !slices.EqualFunc(got, messages, sameMessage) {
 		a.t.Fatalf("the new events are\n%q, want\n%q", got, messages)
 	}
 }
