@@ -176,7 +176,7 @@ func NewFollower(cfg FollowerConfig) *Follower {
 		applied: map[string]identity.Version{}, pending: map[string]pendingUpdate{},
 		tombstones: map[string]tombstone{},
 	}
-	f.waiting = &waitList{cfg: shared, entries: map[string]waitingEntry{}}
+	f.waiting = &waitList{cfg: shared, entries: map[string]waitingEntry{}, dropped: keySet{}}
 	f.own = &ownKeyTracker{cfg: shared, scope: f.scope, keys: map[string]struct{}{}}
 	f.loss = newDataLoss(f)
 	return f
@@ -242,6 +242,7 @@ func (f *Follower) State() State {
 func (f *Follower) Run(ctx context.Context) error {
 	defer f.Journal.Close()
 	defer f.imports.stopListing()
+	defer f.waiting.stopListing()
 	watch := f.Store.Watch(ctx, kvstore.Prefix)
 	tick := time.NewTimer(waitGrace / 2)
 	defer tick.Stop()
@@ -282,7 +283,9 @@ func (f *Follower) Run(ctx context.Context) error {
 		case <-f.imports.wake:
 			f.applyImport(ctx)
 		case batch, open := <-f.imports.listing:
-			f.applyIgnored(batch, open)
+			f.applyAgain(&f.imports.secondListing, f.isNewlyImported, batch, open)
+		case batch, open := <-f.waiting.listing:
+			f.applyAgain(&f.waiting.secondListing, f.waiting.dropped.has, batch, open)
 		case batch, open := <-f.versions.reread.listing:
 			f.replaceSuperseded(batch, open)
 		case now := <-tick.C:
@@ -295,6 +298,7 @@ func (f *Follower) Run(ctx context.Context) error {
 			f.followRealIPs()
 			f.retryConflicts()
 			f.waiting.reportOverdue(now)
+			f.waiting.rereadDropped(ctx)
 			f.reportDelayedSync(now)
 			f.Journal.Commit(f.loss.savedRevision())
 		}

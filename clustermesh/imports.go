@@ -135,16 +135,20 @@ func (f *Follower) importableKeys(txn statedb.ReadTxn) map[string]struct{} {
 	return keys
 }
 
-// applyIgnored applies the entries of the second listing that are still ignored.
+func (f *Follower) isNewlyImported(key string) bool {
+	return f.imports.ignored.has(key) && f.isImported(key)
+}
+
+// applyAgain applies the entries of a second listing that are still missing.
 // Any that the main watch has changed or deleted since then no longer are.
-func (f *Follower) applyIgnored(batch kvstore.Batch, open bool) {
+func (f *Follower) applyAgain(from *secondListing, isMissing func(key string) bool, batch kvstore.Batch, open bool) {
 	if !open || batch.Listed {
-		f.imports.stopListing()
+		from.stopListing()
 	}
 	w := f.newBatchWriter()
 	defer w.abort()
 	for c := range changesOf(batch) {
-		if c.Kind == kvstore.EventPut && f.imports.ignored.has(c.Key) && f.isImported(c.Key) {
+		if c.Kind == kvstore.EventPut && isMissing(c.Key) {
 			f.put(w.txnFor(c), c.Key, c.Value)
 		}
 	}

@@ -1,6 +1,7 @@
 package clustermesh
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"time"
@@ -38,14 +39,23 @@ type waitList struct {
 	cfg     *FollowerConfig
 	entries map[string]waitingEntry
 	bytes   int // of the keys and values
+
+	// dropped has the keys whose values did not fit. A second listing reads them again,
+	// and is due if none has started since the last was dropped.
+	dropped keySet
+	secondListing
+	listingDue bool
 }
 
 // add keeps an unaccepted entry, to validate it again later.
 func (l *waitList) add(key string, value []byte, reason error) {
 	if l.bytes+len(key)+len(value) > maxWaiting {
 		l.cfg.Refusals.Add(l.cfg.Cluster, key, fmt.Errorf("more than %d MiB of this cluster's entries are rejected "+
-			"or waiting; this one is re-evaluated when it changes",
+			"or waiting; this one is re-evaluated when fewer are",
 			maxWaiting>>20))
+		l.dropped.add(key)
+		l.stopListing() // It may have an older value.
+		l.listingDue = true
 		return
 	}
 	l.entries[key] = waitingEntry{value: value, reason: reason, since: time.Now()}
@@ -64,7 +74,17 @@ func (l *waitList) reportOverdue(now time.Time) {
 	}
 }
 
+// rereadDropped starts the second listing once there is room. Entries that are never accepted
+// keep the list full, so a peer cannot make the agent list again and again.
+func (l *waitList) rereadDropped(ctx context.Context) {
+	if l.listingDue && l.bytes <= maxWaiting/2 {
+		l.listingDue = false
+		l.startListing(ctx, l.cfg.Store)
+	}
+}
+
 func (l *waitList) remove(key string) {
+	l.dropped.remove(key)
 	if w, ok := l.entries[key]; ok {
 		l.bytes -= len(key) + len(w.value)
 		delete(l.entries, key)
