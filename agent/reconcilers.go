@@ -59,10 +59,13 @@ func (p *reconcilersPart) Start(_ context.Context, r *runner) error {
 	p.addTargets(r, reconcile.Chain[lb.Target]{
 		d.Targets(), services.FrontendsFirst{Tables: t, Frontends: d.Frontends()},
 	}, d.Targets())
-	addReconciler(p, r, "publications", t.Publications, &clustermesh.Publisher{
+	publisher := &clustermesh.Publisher{
 		Store: p.store, Node: p.node, Assigned: p.idAssigned,
 		NumberTaken: func() { wait.Notify(p.numberTaken) },
-	}, nil)
+	}
+	addReconciler(p, r, "publications", t.Publications, publisher, func(c *reconcile.Reconciler[table.Publication]) {
+		c.UpdateAll = publisher.UpdateAll
+	})
 	return nil
 }
 
@@ -78,7 +81,7 @@ func (p *reconcilersPart) configureAddresses(c *reconcile.Reconciler[identity.Ad
 	self := p.node.NodeName()
 	c.NeedsPrune = kernel.HasInherited
 	c.BatchOnlyNew = true
-	c.UpdateAll = func(all iter.Seq[identity.Address]) error {
+	c.UpdateAll = func(_ context.Context, all iter.Seq[identity.Address]) error {
 		return p.vacate.UpdateNew(all, kernel.Inherits, kernel.UpdateAll)
 	}
 	c.Urgent = func(read statedb.ReadTxn) []*table.Row[identity.Address] { return p.tables.AddressRowsAt(read, self) }

@@ -347,7 +347,7 @@ func (a *simAgent) startReconcilers(ctx context.Context, r *runner) error {
 	guard := maySlow(m, "addresses", a.vacate.guard)
 	addReconciler(p, r, "addresses", t.Addresses, guard, func(c *reconcile.Reconciler[identity.Address]) {
 		p.configureAddresses(c, addresses)
-		c.UpdateAll = guard.batches(ctx, c.UpdateAll)
+		c.UpdateAll = guard.batches(c.UpdateAll)
 	})
 
 	addReconciler(p, r, "endpoints", t.Endpoints, maySlow(m, "endpoints", k.endpointMap()), configureEndpoints)

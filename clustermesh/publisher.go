@@ -6,10 +6,13 @@ import (
 	"fmt"
 	"iter"
 	"net/netip"
+	"strings"
 
 	"causeway/clustermesh/table"
 	"causeway/identity"
 	"causeway/kvstore"
+	"causeway/kvstore/batch"
+	"causeway/lb"
 )
 
 // ErrNameTaken means that another machine is using this node's name.
@@ -74,10 +77,47 @@ func (p *Publisher) Update(ctx context.Context, pub table.Publication) error {
 		}
 	}
 
-	if pub.Leased {
+	switch {
+	case p.isSlice(pub):
+		return p.Store.Txn(ctx, nil, []kvstore.Op{sliceOp(pub)})
+	case pub.Leased:
 		return p.Store.Put(ctx, pub.Key, []byte(pub.Value), kvstore.Leased)
 	}
 	return p.Store.Put(ctx, pub.Key, []byte(pub.Value))
+}
+
+// UpdateAll is Update for many keys. Consecutive slices share a transaction, because one pod
+// can be a backend of thousands of Services.
+func (p *Publisher) UpdateAll(ctx context.Context, pubs iter.Seq[table.Publication]) error {
+	if err := available(p.Store); err != nil {
+		return err
+	}
+
+	var queued []kvstore.Op
+	for pub := range pubs {
+		if p.isSlice(pub) && p.verified && p.claimed && (p.reserved || !p.Node.Numbered()) {
+			queued = append(queued, sliceOp(pub))
+			continue
+		}
+
+		if err := batch.Commit(ctx, p.Store, queued); err != nil {
+			return err
+		}
+		queued = nil
+		if err := p.Update(ctx, pub); err != nil {
+			return err
+		}
+	}
+	return batch.Commit(ctx, p.Store, queued)
+}
+
+func (p *Publisher) isSlice(pub table.Publication) bool {
+	return pub.Leased && strings.HasPrefix(pub.Key, lb.SlicesPrefix(p.Node.Cluster))
+}
+
+// sliceOp spreads slices over leases, so whoever removes a node must look for them by name.
+func sliceOp(pub table.Publication) kvstore.Op {
+	return kvstore.Op{Kind: kvstore.OpPut, Key: pub.Key, Value: []byte(pub.Value), Leased: true, Spread: true}
 }
 
 // available returns an error at once if etcd is disconnected. Otherwise the

@@ -122,6 +122,10 @@ type Op struct {
 	Key    string
 	Value  []byte
 	Leased bool
+	// Spread lets a leased key take a further lease once the session's first has many keys.
+	// At each put, etcd checks the permission for every key on the lease, so thousands of
+	// keys on one would cost quadratic time. Evict of another key may then leave this one.
+	Spread bool
 }
 
 // Store is a client of a cluster's etcd. All methods are safe for concurrent

@@ -84,6 +84,12 @@ func (d *Delta) kind() string {
 	return kind
 }
 
+// isLiveness reports whether d is a node's facts or a verdict, which never wait for entries.
+func (d *Delta) isLiveness() bool {
+	kind := d.kind()
+	return kind == kindFacts || kind == kindVerdict
+}
+
 func (d *Delta) subject() (identity.NodeName, bool) {
 	parts := strings.Split(d.Key, "/")
 	if len(parts) != 3 {

@@ -119,7 +119,7 @@ func TestNewest(t *testing.T) {
 			t.Errorf("%+v: %v", c, got)
 		}
 	}
-	if l.count[identity.NodeName{Cluster: "east", Node: "n1"}] != 1 {
+	if l.count[account{signer: identity.NodeName{Cluster: "east", Node: "n1"}}] != 1 {
 		t.Errorf("%v entries of one key", l.count)
 	}
 }
@@ -218,6 +218,9 @@ func FuzzMessage(f *testing.F) {
 		g.handle(event{pool: clusterPool, kind: evMessage, payload: data, at: time.Now()})
 		g.handle(event{pool: clusterPool, kind: evState, payload: data, at: time.Now()})
 		g.handle(event{pool: clusterPool, kind: evAcked, payload: data, at: time.Now()})
+		for !g.backlog.empty() {
+			g.workOnBacklog()
+		}
 		if len(g.deltas.ledger.entries) > 0 || len(g.facts.byNode) > 0 {
 			t.Errorf("%q had an effect", data)
 		}

@@ -155,7 +155,8 @@ type Gossip struct {
 
 	privacy privacy
 	// early holds deltas whose signer is not in the directory yet.
-	early map[string]Delta
+	early   map[string]Delta
+	backlog backlog
 	// dirty is true if the rows must be recomputed.
 	dirty bool
 	// lastMaintenance is when maintenance last ran. It runs more often until
@@ -194,7 +195,7 @@ func New(cfg Config) (*Gossip, error) {
 	}
 	g := &Gossip{
 		Config: cfg, inbox: newInbox(), wakeCh: make(chan struct{}, 1), coords: coords,
-		early: map[string]Delta{}, dirty: true,
+		early: map[string]Delta{}, backlog: backlog{byCluster: map[string]*clusterBacklog{}}, dirty: true,
 	}
 	g.wire(keys, ring)
 	g.dir.rebuild()
@@ -319,6 +320,8 @@ func (g *Gossip) runOnce(now time.Time) time.Duration {
 	}
 	busy := g.monitor.step(now)
 	g.inbox.calm.Store(!busy)
+	g.workOnBacklog()
+	behind := !g.backlog.empty()
 	if now.Sub(g.lastMaintenance) >= maintenanceInterval || g.speaker.needsUpdate(now) ||
 		(now.Before(g.fastJoinUntil) && now.Sub(g.lastMaintenance) >= idleInterval) {
 		g.lastMaintenance = now
@@ -339,7 +342,10 @@ func (g *Gossip) runOnce(now time.Time) time.Duration {
 	if changed {
 		g.Changed(rows, reaches)
 	}
-	if busy {
+	switch {
+	case behind:
+		return 0
+	case busy:
 		return stepInterval
 	}
 	return idleInterval
@@ -389,7 +395,7 @@ func (g *Gossip) SetNodes(nodes []identity.Node) {
 	early := g.early
 	g.early = map[string]Delta{}
 	for _, d := range early {
-		g.receive(d, "", time.Now())
+		g.admit(d, "", time.Now())
 	}
 	g.lastMaintenance = time.Time{} // there may be new nodes to join
 	g.dirty = true

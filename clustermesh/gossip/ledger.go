@@ -13,7 +13,8 @@ import (
 
 // maxEntries limits each node's entries in the ledger, so that a peer cannot
 // exhaust an agent's memory. A node has an address for each of its pods, and
-// one or a few slices for each of their services.
+// one or a few slices for each of their services. Its facts and verdicts have
+// the same limit of their own, so that entries cannot keep them out.
 const maxEntries = 8192
 
 // ledger holds the newest delta of each key until etcd has it too, so that
@@ -21,8 +22,16 @@ const maxEntries = 8192
 // verify signatures or use the network.
 type ledger struct {
 	entries map[string]*entry
-	count   map[identity.NodeName]int // by signer
+	count   map[account]int
 }
+
+// account is what maxEntries applies to.
+type account struct {
+	signer   identity.NodeName
+	liveness bool
+}
+
+func accountOf(d *Delta) account { return account{d.Signer(), d.isLiveness()} }
 
 type entry struct {
 	Delta
@@ -33,7 +42,7 @@ type entry struct {
 }
 
 func newLedger() *ledger {
-	return &ledger{entries: map[string]*entry{}, count: map[identity.NodeName]int{}}
+	return &ledger{entries: map[string]*entry{}, count: map[account]int{}}
 }
 
 // get returns the newest delta of a key, or nil.
@@ -52,14 +61,14 @@ func (l *ledger) isNew(d *Delta) bool {
 
 // put stores d, which must be newer than the stored delta.
 func (l *ledger) put(d Delta, now time.Time) error {
-	signer := d.Signer()
+	charged := accountOf(&d)
 	old := l.entries[d.Key]
-	if (old == nil || old.Signer() != signer) && l.count[signer] >= maxEntries {
+	if (old == nil || old.Signer() != d.Signer()) && l.count[charged] >= maxEntries {
 		return fmt.Errorf("%s: node %s has reached the limit of %d entries that are not in etcd yet",
-			d.Key, signer, maxEntries)
+			d.Key, d.Signer(), maxEntries)
 	}
 	l.drop(d.Key)
-	l.count[signer]++
+	l.count[charged]++
 	e := &entry{Delta: d, at: now, hash: xxhash.Sum64(encode(&d))}
 	if d.kind() == kindFacts {
 		f, err := decodeFacts(&d)
@@ -80,10 +89,10 @@ func (l *ledger) drop(key string) {
 	if old == nil {
 		return
 	}
-	signer := old.Signer()
-	l.count[signer]--
-	if l.count[signer] == 0 {
-		delete(l.count, signer)
+	charged := accountOf(&old.Delta)
+	l.count[charged]--
+	if l.count[charged] == 0 {
+		delete(l.count, charged)
 	}
 	delete(l.entries, key)
 }
@@ -147,8 +156,13 @@ func (l *ledger) differing(theirs []digest, share func(*Delta) bool) (signers []
 
 // bySigners returns the entries of these signers that may be shared, ordered by key.
 func (l *ledger) bySigners(signers []identity.NodeName, share func(*Delta) bool) (out []Delta) {
+	wanted := make(map[identity.NodeName]bool, len(signers))
+	for _, signer := range signers {
+		wanted[signer] = true
+	}
+
 	for _, e := range l.entries {
-		if slices.Contains(signers, e.Signer()) && share(&e.Delta) {
+		if wanted[e.Signer()] && share(&e.Delta) {
 			out = append(out, e.Delta)
 		}
 	}

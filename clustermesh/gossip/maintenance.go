@@ -45,20 +45,25 @@ func (g *Gossip) canExpire(d *Delta, now time.Time) bool {
 // dropOldIncarnations withdraws entries from a node's earlier incarnations that
 // its restarted agent has not published again.
 func (g *Gossip) dropOldIncarnations(now time.Time) {
+	var complete []identity.NodeName
 	for name, c := range g.facts.complete {
-		if now.Sub(c.at) < incarnationGrace {
-			continue
+		// The facts overtake the backlog, which may still have the new entries.
+		if now.Sub(c.at) >= incarnationGrace && !g.backlog.has(name.Cluster) {
+			complete = append(complete, name)
 		}
-		for _, d := range g.deltas.ledger.bySigners([]identity.NodeName{name}, func(d *Delta) bool {
-			d = d.opened()
-			return d.isEntry() && !d.clusterOwned() && d.Incarnation < c.incarnation
-		}) {
-			g.deltas.ledger.drop(d.Key)
-			if e := d.entry(); !e.Withdrawn && !g.Settled(e) {
-				e.Withdrawn = true
-				e.Value = nil
-				g.deferred.add(func() { g.Deliver(e) })
-			}
+	}
+
+	old := g.deltas.ledger.bySigners(complete, func(d *Delta) bool {
+		current := g.facts.complete[d.Signer()].incarnation
+		d = d.opened()
+		return d.Incarnation < current && d.isEntry() && !d.clusterOwned()
+	})
+	for _, d := range old {
+		g.deltas.ledger.drop(d.Key)
+		if e := d.entry(); !e.Withdrawn && !g.Settled(e) {
+			e.Withdrawn = true
+			e.Value = nil
+			g.deferred.add(func() { g.Deliver(e) })
 		}
 	}
 }

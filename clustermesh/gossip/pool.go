@@ -56,8 +56,9 @@ type poolConfig struct {
 // pool wraps one memberlist and sends its events to the inbox.
 type pool struct {
 	poolConfig
-	list  *memberlist.Memberlist
-	queue *memberlist.TransmitLimitedQueue
+	list *memberlist.Memberlist
+	// The broadcasts have two queues, so that a burst of entries neither delays nor displaces a verdict.
+	livenessQueue, entryQueue *memberlist.TransmitLimitedQueue
 
 	mu           sync.Mutex
 	members      map[identity.NodeName]member
@@ -151,7 +152,8 @@ func openPool(cfg poolConfig) (*pool, error) {
 		poolConfig: cfg, members: map[identity.NodeName]member{}, seenClusters: map[string]bool{},
 		joining: map[string]identity.NodeName{},
 	}
-	p.queue = &memberlist.TransmitLimitedQueue{NumNodes: p.size, RetransmitMult: cfg.profile.RetransmitMult}
+	p.livenessQueue = &memberlist.TransmitLimitedQueue{NumNodes: p.size, RetransmitMult: cfg.profile.RetransmitMult}
+	p.entryQueue = &memberlist.TransmitLimitedQueue{NumNodes: p.size, RetransmitMult: cfg.profile.RetransmitMult}
 	c := memberlist.DefaultLANConfig()
 	cfg.profile.Apply(c)
 	c.Name = cfg.self.String()
@@ -280,12 +282,16 @@ const (
 	maxPacket = 1000
 )
 
-// broadcast gossips a message, replacing a queued one with the same name. A
+// broadcast gossips a delta's message, replacing a queued one of the same key. A
 // message too large for a packet is sent by TCP to a few members, which forward
 // it in the same way.
-func (p *pool) broadcast(name string, msg []byte) {
+func (p *pool) broadcast(d *Delta, msg []byte) {
 	if len(msg) <= maxPacket {
-		p.queue.QueueBroadcast(&broadcast{name, msg})
+		queue := p.entryQueue
+		if d.isLiveness() {
+			queue = p.livenessQueue
+		}
+		queue.QueueBroadcast(&broadcast{d.Key, msg})
 		return
 	}
 	for _, address := range p.randomMembers(p.profile.GossipNodes) {
@@ -369,12 +375,19 @@ func (p *pool) NotifyMsg(msg []byte) {
 	p.inbox.push(event{pool: p.name, at: time.Now(), kind: evMessage, payload: slices.Clone(msg)})
 }
 
-// GetBroadcasts returns queued broadcasts to piggyback on a packet.
-func (p *pool) GetBroadcasts(overhead, limit int) [][]byte {
-	if p.queue.NumQueued() > maxQueue {
-		p.queue.Prune(maxQueue / 2)
+// GetBroadcasts returns queued broadcasts to piggyback on a packet. Entries get the room
+// that liveness leaves.
+func (p *pool) GetBroadcasts(overhead, limit int) (messages [][]byte) {
+	for _, queue := range []*memberlist.TransmitLimitedQueue{p.livenessQueue, p.entryQueue} {
+		if queue.NumQueued() > maxQueue {
+			queue.Prune(maxQueue / 2)
+		}
+		for _, msg := range queue.GetBroadcasts(overhead, limit) {
+			messages = append(messages, msg)
+			limit -= overhead + len(msg)
+		}
 	}
-	return p.queue.GetBroadcasts(overhead, limit)
+	return messages
 }
 
 // LocalState returns this node's state for a push/pull sync.

@@ -111,7 +111,7 @@ func (g *Gossip) purgeEntries(now time.Time) {
 			if e.Signer() == g.Self {
 				own = append(own, e.Delta)
 			}
-		case now.Sub(e.at) < requeueAge:
+		case now.Sub(e.at) < requeueAge && !e.isLiveness():
 			recent = append(recent, e.Delta)
 		}
 	}
@@ -119,7 +119,7 @@ func (g *Gossip) purgeEntries(now time.Time) {
 		return
 	}
 	for _, p := range g.pools.active {
-		g.deferred.add(p.queue.Reset)
+		g.deferred.add(p.entryQueue.Reset)
 	}
 	for _, d := range recent {
 		g.deltas.broadcast(d, "", false)

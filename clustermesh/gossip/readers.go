@@ -111,7 +111,7 @@ func (g *Gossip) retryUnopened(now time.Time) {
 	g.privacy.unopened = nil
 	for _, u := range waiting {
 		if now.Sub(u.at) <= requeueAge {
-			g.receive(u.Delta, "", u.at)
+			g.admit(u.Delta, "", u.at)
 		}
 	}
 }

@@ -67,7 +67,7 @@ func (g *Gossip) handleMessage(e event) {
 		var deltas []Delta
 		if err = decode(body, &deltas); err == nil {
 			for _, d := range deltas {
-				g.receive(d, e.pool, e.at)
+				g.admit(d, e.pool, e.at)
 			}
 		}
 	case msgProbeRequest:
@@ -90,6 +90,16 @@ func (g *Gossip) handleMessage(e event) {
 	}
 	if err != nil {
 		g.Log.Debug("invalid message", "pool", e.pool, "error", err)
+	}
+}
+
+// admit receives a delta at once if it concerns liveness, and otherwise queues it.
+func (g *Gossip) admit(d Delta, via string, now time.Time) {
+	switch {
+	case d.isLiveness():
+		g.receive(d, via, now)
+	case g.dir.inMesh(d.Cluster) && g.deltas.ledger.isNew(&d):
+		g.backlog.add(waitingDelta{Delta: d, via: via, at: now})
 	}
 }
 
@@ -120,6 +130,9 @@ func (g *Gossip) receive(d Delta, via string, now time.Time) {
 	if d.isObsoleteGrants(signer) {
 		return // A member that has not seen the signer's new key yet still offers them.
 	}
+	if g.changesNothing(&d) {
+		return
+	}
 	err := errors.Join(d.verify(signer.GossipKey), d.opened().authorizeAddress(signer.OwnPodCIDRs()))
 	urgent := err == nil && g.isUrgent(&d)
 	if err == nil {
@@ -139,6 +152,18 @@ func (g *Gossip) receive(d Delta, via string, now time.Time) {
 		return
 	}
 	g.deltas.broadcast(d, via, urgent)
+}
+
+// changesNothing reports whether acceptEntry would ignore d, whose signature then needs no
+// check. Until the ledgers agree, each sync offers all that etcd has delivered first again.
+func (g *Gossip) changesNothing(d *Delta) bool {
+	resealed := d.inner != nil && g.deltas.ledger.get(d.Key) != nil
+	if !d.opened().isEntry() || d.Signer() == g.Self || resealed {
+		return false
+	}
+	e := d.entry()
+	known, gone := g.Known(e)
+	return known && (!gone || e.Withdrawn)
 }
 
 // isUrgent reports whether a delta affects which backends are in service, or the

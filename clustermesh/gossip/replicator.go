@@ -18,6 +18,8 @@ type replicator struct {
 	// confined is true if the mesh pool may have a member with a scope from this
 	// cluster. Other clusters' unsealed entries are then not relayed there.
 	confined bool
+	// warned is when a full ledger was last logged.
+	warned time.Time
 }
 
 // publish signs, stores and gossips one of this node's deltas.
@@ -29,7 +31,10 @@ func (r *replicator) publish(d Delta, urgent bool, now time.Time) {
 		return
 	}
 	if err := r.ledger.put(d, now); err != nil {
-		r.cfg.Log.Warn("failed to publish through gossip", "error", err)
+		if now.Sub(r.warned) >= entryRetention {
+			r.warned = now
+			r.cfg.Log.Warn("failed to publish through gossip, so only etcd carries further entries", "error", err)
+		}
 		return
 	}
 	r.broadcast(d, "", urgent)
@@ -44,7 +49,7 @@ func (r *replicator) broadcast(d Delta, via string, urgent bool) {
 			continue
 		}
 		r.deferred.add(func() {
-			p.broadcast(d.Key, msg)
+			p.broadcast(&d, msg)
 			if urgent && via != name {
 				p.push(msg, urgentMembers)
 			}

@@ -26,7 +26,7 @@ func (r *Reconciler[T]) applyUpdates(
 
 	// Moves and earlier failures need bookkeeping for each row.
 	applied := len(rows) >= minBatch && r.Moved == nil && len(r.failed) == 0 && len(r.overflow.keys) == 0 &&
-		r.UpdateAll(objects) == nil
+		r.UpdateAll(ctx, objects) == nil
 	for _, row := range rows {
 		if applied {
 			done = append(done, outcome[T]{row: row})

@@ -32,10 +32,10 @@ func (b *batchTarget) Delete(context.Context, identity.Node) error {
 	return nil
 }
 
-func (b *batchTarget) updateAll(nodes iter.Seq[identity.Node]) error {
+func (b *batchTarget) updateAll(ctx context.Context, nodes iter.Seq[identity.Node]) error {
 	all := slices.Collect(nodes)
 	b.calls = append(b.calls, fmt.Sprint(len(all), " from ", all[0].Name))
-	return b.Update(context.Background(), all[3])
+	return b.Update(ctx, all[3])
 }
 
 func TestBatchesKeepOrderAndStatuses(t *testing.T) {

@@ -76,7 +76,7 @@ type Reconciler[T any] struct {
 	Urgent func(statedb.ReadTxn) []*table.Row[T]
 	// UpdateAll, if set, is a faster equivalent of the target's Update for each
 	// object in order. After an error, any of them may have been applied.
-	UpdateAll func(objects iter.Seq[T]) error
+	UpdateAll func(ctx context.Context, objects iter.Seq[T]) error
 	// BatchOnlyNew limits UpdateAll to rows that replace none; see table.Row.IsNew.
 	BatchOnlyNew bool
 	// ahead holds the revisions of the rows that were applied early.

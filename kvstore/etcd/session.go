@@ -19,10 +19,10 @@ import (
 	"causeway/kvstore/internal/txn"
 )
 
-// session owns the lease of leased keys, and remembers those keys so that it can
-// rewrite them. The lease is granted at the first leased write.
+// session owns the leases of leased keys, and remembers those keys so that it can
+// rewrite them. A lease is granted at its first write.
 //
-// After an outage it first tries to renew the old lease. It acquires a new one and
+// After an outage it first tries to renew an old lease. It acquires a new one and
 // rewrites the keys only if etcd reports that the old one has expired, so keys with
 // a live lease never disappear briefly.
 type session struct {
@@ -39,15 +39,27 @@ type session struct {
 	gate     *semaphore.Weighted
 	granting *semaphore.Weighted
 
-	mu      sync.Mutex
-	lease   clientv3.LeaseID
-	granted time.Duration // the lease's TTL as the server set it
-	owned   map[string]txn.OwnedKey
-	stale   bool // owned keys may be missing from the store
+	mu sync.Mutex
+	// leases only grows. All but the first have only keys that may be spread.
+	leases  []*lease
+	leaseOf map[string]*lease
+	granted time.Duration // the leases' TTL as the server set it
 }
+
+// lease is one of a session's leases, through all its replacements. The session's mu
+// guards its fields.
+type lease struct {
+	id    clientv3.LeaseID
+	owned map[string]txn.OwnedKey
+	stale bool // owned keys may be missing from the store
+}
+
+func newLease() *lease { return &lease{owned: map[string]txn.OwnedKey{}} }
 
 const (
 	allWrites = 1 << 20
+	// spreadAbove is the number of keys at which a lease takes no more of those that may be spread.
+	spreadAbove = 64
 	// rewriteKeys and rewriteBytes keep a rewrite's transactions well within
 	// etcd's limits.
 	rewriteKeys  = 32
@@ -64,51 +76,85 @@ func newSession(client *clientv3.Client, selector *endpointSelector, cfg Config)
 		woken:    make(chan struct{}, 1),
 		gate:     semaphore.NewWeighted(allWrites),
 		granting: semaphore.NewWeighted(1),
-		owned:    make(map[string]txn.OwnedKey),
+		leases:   []*lease{newLease()},
+		leaseOf:  map[string]*lease{},
 	}
 }
 
-// wake makes run refresh the lease now.
+// wake makes run refresh the leases now.
 func (s *session) wake() {
 	wait.Notify(s.woken)
 }
 
+// leaseID returns the ID of the first lease.
 func (s *session) leaseID() clientv3.LeaseID {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.lease
+	return s.leases[0].id
 }
 
-// write commits a transaction. If the lease has expired, it acquires a new one and
+func (s *session) idOf(l *lease) clientv3.LeaseID {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return l.id
+}
+
+// leaseFor returns the one lease that a transaction's leased keys get, or nil if it has none.
+func (s *session) leaseFor(ops []kvstore.Op) *lease {
+	if !txn.AnyLeased(ops) {
+		return nil
+	}
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if slices.ContainsFunc(ops, func(op kvstore.Op) bool { return op.Leased && !op.Spread }) {
+		return s.leases[0]
+	}
+	if l := s.leaseOf[ops[0].Key]; l != nil && len(ops) == 1 {
+		return l
+	}
+
+	for _, l := range s.leases {
+		if len(l.owned) < spreadAbove {
+			return l
+		}
+	}
+	added := newLease()
+	s.leases = append(s.leases, added)
+	return added
+}
+
+// write commits a transaction. If its lease has expired, it acquires a new one and
 // retries once.
 func (s *session) write(ctx context.Context, conds []kvstore.Condition, ops []kvstore.Op) (*clientv3.TxnResponse, error) {
-	resp, lease, err := s.tryWrite(ctx, conds, ops)
+	l := s.leaseFor(ops)
+	resp, id, err := s.tryWrite(ctx, l, conds, ops)
 	if !errors.Is(err, rpctypes.ErrLeaseNotFound) {
 		return resp, err
 	}
-	if err := s.renew(ctx, lease); err != nil {
+	if err := s.renew(ctx, l, id); err != nil {
 		return nil, err
 	}
-	resp, _, err = s.tryWrite(ctx, conds, ops)
+	resp, _, err = s.tryWrite(ctx, l, conds, ops)
 	return resp, err
 }
 
 func (s *session) tryWrite(
-	ctx context.Context, conds []kvstore.Condition, ops []kvstore.Op,
+	ctx context.Context, l *lease, conds []kvstore.Condition, ops []kvstore.Op,
 ) (*clientv3.TxnResponse, clientv3.LeaseID, error) {
 	if err := s.gate.Acquire(ctx, 1); err != nil {
 		return nil, clientv3.NoLease, err
 	}
 	defer s.gate.Release(1)
-	lease := clientv3.NoLease
-	if txn.AnyLeased(ops) {
+	id := clientv3.NoLease
+	if l != nil {
 		var err error
-		if lease, err = s.ensureLease(ctx); err != nil {
-			return nil, lease, err
+		if id, err = s.ensureLease(ctx, l); err != nil {
+			return nil, id, err
 		}
 	}
 	commit := func(ctx context.Context) (*clientv3.TxnResponse, error) {
-		return s.client.Txn(ctx).If(etcdCompares(conds)...).Then(etcdOps(ops, lease)...).Commit()
+		return s.client.Txn(ctx).If(etcdCompares(conds)...).Then(etcdOps(ops, id)...).Commit()
 	}
 	var resp *clientv3.TxnResponse
 	var err error
@@ -118,79 +164,98 @@ func (s *session) tryWrite(
 		resp, err = retryOnAuthChange(ctx, func() (*clientv3.TxnResponse, error) { return commit(ctx) })
 	}
 	if err == nil && resp.Succeeded {
-		s.remember(conds, ops)
+		s.remember(l, conds, ops)
 	}
-	return resp, lease, err
+	return resp, id, err
 }
 
 // remember updates the owned keys after a successful write.
-func (s *session) remember(conds []kvstore.Condition, ops []kvstore.Op) {
+func (s *session) remember(l *lease, conds []kvstore.Condition, ops []kvstore.Op) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, op := range ops {
-		if op.Kind != kvstore.OpPut || !op.Leased {
-			delete(s.owned, op.Key)
-			continue
+		s.forget(op.Key)
+		if op.Kind == kvstore.OpPut && op.Leased {
+			l.owned[op.Key] = txn.OwnedKey{Value: slices.Clone(op.Value), Claimed: txn.Claims(conds, op.Key)}
+			s.leaseOf[op.Key] = l
 		}
-		s.owned[op.Key] = txn.OwnedKey{Value: slices.Clone(op.Value), Claimed: txn.Claims(conds, op.Key)}
 	}
 }
 
-// ensureLease returns the lease, and acquires one if necessary.
-func (s *session) ensureLease(ctx context.Context) (clientv3.LeaseID, error) {
-	if id := s.leaseID(); id != clientv3.NoLease {
+// forget disowns a key. The caller holds mu.
+func (s *session) forget(key string) {
+	if l := s.leaseOf[key]; l != nil {
+		delete(l.owned, key)
+		delete(s.leaseOf, key)
+	}
+}
+
+// ensureLease returns a lease's ID, and acquires one if necessary.
+func (s *session) ensureLease(ctx context.Context, l *lease) (clientv3.LeaseID, error) {
+	if id := s.idOf(l); id != clientv3.NoLease {
 		return id, nil
 	}
 	if err := s.granting.Acquire(ctx, 1); err != nil {
 		return clientv3.NoLease, err
 	}
 	defer s.granting.Release(1)
-	if id := s.leaseID(); id != clientv3.NoLease {
+	if id := s.idOf(l); id != clientv3.NoLease {
 		return id, nil
 	}
-	return s.grant(ctx)
+	return s.grant(ctx, l)
 }
 
-func (s *session) grant(ctx context.Context) (clientv3.LeaseID, error) {
+func (s *session) grant(ctx context.Context, l *lease) (clientv3.LeaseID, error) {
 	resp, err := idempotent(ctx, s.selector, func(ctx context.Context) (*clientv3.LeaseGrantResponse, error) {
 		return s.client.Grant(ctx, max(1, int64((s.ttl+time.Second-1)/time.Second)))
 	})
 	if err != nil {
 		return clientv3.NoLease, fmt.Errorf("grant lease: %w", err)
 	}
+
 	s.mu.Lock()
-	s.lease = resp.ID
-	s.granted = time.Duration(resp.TTL) * time.Second
-	s.mu.Unlock()
-	s.wake()
+	defer s.mu.Unlock()
+	l.id = resp.ID
+	granted := time.Duration(resp.TTL) * time.Second
+	// Otherwise run has its timer already, and a refresh for each new lease would take quadratic time.
+	if granted != s.granted {
+		s.granted = granted
+		s.wake()
+	}
 	return resp.ID, nil
 }
 
-// renew replaces the expired lease old, unless another goroutine has, and rewrites
-// the owned keys.
-func (s *session) renew(ctx context.Context, old clientv3.LeaseID) error {
+// renew replaces a lease's expired ID, unless another goroutine has, and rewrites its keys.
+func (s *session) renew(ctx context.Context, l *lease, expired clientv3.LeaseID) error {
 	if err := s.gate.Acquire(ctx, allWrites); err != nil {
 		return err
 	}
 	defer s.gate.Release(allWrites)
-	if s.leaseID() != old {
+	if s.idOf(l) != expired {
 		return nil
 	}
-	if _, err := s.grant(ctx); err != nil {
+	if _, err := s.grant(ctx, l); err != nil {
 		return err
 	}
-	s.markStale()
-	s.log.Warn("etcd lease lost; acquiring a new one and rewriting the keys", "lease", fmt.Sprintf("%x", int64(old)))
-	return s.rewrite(ctx)
+
+	s.mu.Lock()
+	l.stale = true
+	s.mu.Unlock()
+	s.wake() // The other leases are probably lost too, and a failed rewrite needs a retry.
+
+	s.log.Warn("etcd lease lost; acquiring a new one and rewriting the keys", "lease", fmt.Sprintf("%x", int64(expired)))
+	return s.rewrite(ctx, l)
 }
 
 func (s *session) markStale() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.stale = s.lease != clientv3.NoLease
+	for _, l := range s.leases {
+		l.stale = l.id != clientv3.NoLease
+	}
 }
 
-// run keeps the lease alive and recovers from outages, until ctx ends.
+// run keeps the leases alive and recovers from outages, until ctx ends.
 func (s *session) run(ctx context.Context, c *connTracker) {
 	generation := c.currentGeneration()
 	pauses := wait.NewBackoff(50*time.Millisecond, maxBackoff)
@@ -225,32 +290,46 @@ func (s *session) pause(retry time.Duration) time.Duration {
 	switch {
 	case retry > 0:
 		return retry
-	case s.lease == clientv3.NoLease:
+	case s.granted == 0:
 		return time.Hour
 	}
 	return s.granted / 3
 }
 
-// refresh renews the lease, replaces it if it has expired, and rewrites the owned
-// keys if some may be missing.
+// refresh renews all leases. The first has the node's own entry, so it never waits for the others.
 func (s *session) refresh(ctx context.Context) error {
-	lease := s.leaseID()
-	if lease == clientv3.NoLease {
+	s.mu.Lock()
+	leases := slices.Clone(s.leases)
+	s.mu.Unlock()
+
+	for _, l := range leases {
+		if err := s.refreshLease(ctx, l); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// refreshLease renews a lease, replaces it if it has expired, and rewrites its keys if some
+// may be missing.
+func (s *session) refreshLease(ctx context.Context, l *lease) error {
+	id := s.idOf(l)
+	if id == clientv3.NoLease {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, s.timeout)
 	defer cancel()
 	_, err := idempotent(ctx, s.selector, func(ctx context.Context) (*clientv3.LeaseKeepAliveResponse, error) {
-		return s.client.KeepAliveOnce(ctx, lease)
+		return s.client.KeepAliveOnce(ctx, id)
 	})
 	if errors.Is(err, rpctypes.ErrLeaseNotFound) {
-		return s.renew(ctx, lease)
+		return s.renew(ctx, l, id)
 	}
 	if err != nil {
 		return err
 	}
 	s.mu.Lock()
-	stale := s.stale
+	stale := l.stale
 	s.mu.Unlock()
 	if !stale {
 		return nil
@@ -259,47 +338,45 @@ func (s *session) refresh(ctx context.Context) error {
 		return err
 	}
 	defer s.gate.Release(allWrites)
-	return s.rewrite(ctx)
+	return s.rewrite(ctx, l)
 }
 
-// rewrite restores the owned keys that are missing or changed. The caller holds
-// all of gate.
-func (s *session) rewrite(ctx context.Context) error {
+// rewrite restores a lease's keys that are missing or changed. The caller holds all of gate.
+func (s *session) rewrite(ctx context.Context, l *lease) error {
 	s.mu.Lock()
-	lease := s.lease
-	keys := slices.Sorted(maps.Keys(s.owned))
+	keys := slices.Sorted(maps.Keys(l.owned))
 	s.mu.Unlock()
 	for len(keys) > 0 {
-		n := s.batch(keys)
-		if err := s.rewriteBatch(ctx, lease, keys[:n]); err != nil {
+		n := s.batch(l, keys)
+		if err := s.rewriteBatch(ctx, l, keys[:n]); err != nil {
 			return fmt.Errorf("write leased keys again: %w", err)
 		}
 		keys = keys[n:]
 	}
 	s.mu.Lock()
-	s.stale = false
+	l.stale = false
 	s.mu.Unlock()
 	return nil
 }
 
 // batch returns how many of keys fit into one transaction.
-func (s *session) batch(keys []string) int {
+func (s *session) batch(l *lease, keys []string) int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	n := 0
 	size := 0
 	for n < len(keys) && n < rewriteKeys && (n == 0 || size < rewriteBytes) {
-		size += len(keys[n]) + 2*len(s.owned[keys[n]].Value)
+		size += len(keys[n]) + 2*len(l.owned[keys[n]].Value)
 		n++
 	}
 	return n
 }
 
-func (s *session) rewriteBatch(ctx context.Context, lease clientv3.LeaseID, keys []string) error {
+func (s *session) rewriteBatch(ctx context.Context, l *lease, keys []string) error {
 	ops := make([]clientv3.Op, len(keys))
 	s.mu.Lock()
 	for i, key := range keys {
-		ops[i] = rewriteOp(s.owned[key], key, lease)
+		ops[i] = rewriteOp(l.owned[key], key, l.id)
 	}
 	s.mu.Unlock()
 	resp, err := idempotent(ctx, s.selector, func(ctx context.Context) (*clientv3.TxnResponse, error) {
@@ -312,11 +389,11 @@ func (s *session) rewriteBatch(ctx context.Context, lease clientv3.LeaseID, keys
 	defer s.mu.Unlock()
 	for i, key := range keys {
 		outcome := resp.Responses[i].GetResponseTxn()
-		for !outcome.Succeeded && s.owned[key].Claimed && len(outcome.Responses) > 0 {
+		for !outcome.Succeeded && l.owned[key].Claimed && len(outcome.Responses) > 0 {
 			outcome = outcome.Responses[0].GetResponseTxn()
 		}
-		if s.owned[key].Claimed && !outcome.Succeeded {
-			delete(s.owned, key)
+		if l.owned[key].Claimed && !outcome.Succeeded {
+			s.forget(key)
 			s.log.Warn("another writer took a leased key while the lease was lost; not overwriting it", "key", key)
 		}
 	}

@@ -134,14 +134,9 @@ func (b Backups) Restore(ctx context.Context, from api.Backup, overwrite bool) (
 	if len(peers.Records) > 0 {
 		defer b.pauseNames(ctx)()
 	}
-	for _, e := range from.Entries {
-		if strings.HasPrefix(e.Key, records.PeersPrefix) {
-			continue
-		}
-		if err := guard.restore(ctx, e, &done); err != nil {
-			return done, fmt.Errorf("restored %d of %d entries; try again for the rest: %w",
-				done.Written, len(from.Entries), err)
-		}
+	if err := guard.restoreEntries(ctx, from.Entries, &done); err != nil {
+		return done, fmt.Errorf("restored %d of %d entries; try again for the rest: %w",
+			done.Written, len(from.Entries), err)
 	}
 	if err := guard.restoreSets(ctx, from, &done); err != nil {
 		return done, fmt.Errorf("the restore is incomplete; try again: %w", err)
@@ -191,32 +186,38 @@ func (b Backups) restoreEntry(ctx context.Context, e api.BackupEntry, overwrite 
 		done.Same++
 		return nil
 	}
-	store := b.Store
-	err := store.Create(ctx, e.Key, e.Value)
-	if errors.Is(err, kvstore.ErrConflict) {
-		var existing kvstore.Entry
-		existing, err = store.Get(ctx, e.Key)
-		switch {
-		case err != nil:
-		case bytes.Equal(existing.Value, e.Value):
-			done.Same++
+
+	// A read is cheaper than a write that fails, which also waits for etcd's disk.
+	existing, err := b.Store.Get(ctx, e.Key)
+	if errors.Is(err, kvstore.ErrNotFound) {
+		err = b.Store.Create(ctx, e.Key, e.Value)
+		if err == nil {
+			done.Written++
 			return nil
-		case strings.HasPrefix(e.Key, nodecreds.RevokedPrefix) && nodecreds.Supersedes(existing.Value, e.Value):
-			done.Same++
-			return nil
-		case e.Key == gossipkeys.RingKey:
-			return b.restoreRing(ctx, existing, e.Value, done)
-		case !overwrite:
-			done.Other = append(done.Other, e.Key)
-			return nil
-		default:
-			err = store.Put(ctx, e.Key, e.Value)
+		}
+		if errors.Is(err, kvstore.ErrConflict) {
+			existing, err = b.Store.Get(ctx, e.Key)
 		}
 	}
-	if err == nil {
+
+	switch {
+	case err != nil:
+		return err
+	case bytes.Equal(existing.Value, e.Value):
+		done.Same++
+	case strings.HasPrefix(e.Key, nodecreds.RevokedPrefix) && nodecreds.Supersedes(existing.Value, e.Value):
+		done.Same++
+	case e.Key == gossipkeys.RingKey:
+		return b.restoreRing(ctx, existing, e.Value, done)
+	case !overwrite:
+		done.Other = append(done.Other, e.Key)
+	default:
+		if err := b.Store.Put(ctx, e.Key, e.Value); err != nil {
+			return err
+		}
 		done.Written++
 	}
-	return err
+	return nil
 }
 
 // checkCA rejects a backup made under another CA. etcd trusts the CA in its

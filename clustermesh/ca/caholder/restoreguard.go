@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"causeway/clustermesh/peering/records"
 	"causeway/internal/scope"
 	"causeway/kvstore"
 	"causeway/observe/api"
@@ -42,9 +43,23 @@ func (b Backups) newRestoreGuard(ctx context.Context, from api.Backup, overwrite
 	return g, nil
 }
 
-// restore restores one entry, or says in done why not. It leaves those of the durable sets
-// to restoreSets.
-func (g *restoreGuard) restore(ctx context.Context, e api.BackupEntry, done *api.Restored) error {
+// restoreEntries restores all entries but the peers and those of the durable sets.
+func (g *restoreGuard) restoreEntries(ctx context.Context, entries []api.BackupEntry, done *api.Restored) error {
+	batch := &restoreBatch{store: g.Store, done: done}
+	for _, e := range entries {
+		if strings.HasPrefix(e.Key, records.PeersPrefix) {
+			continue
+		}
+		if err := g.restore(ctx, e, batch); err != nil {
+			return err
+		}
+	}
+	return batch.flush(ctx)
+}
+
+// restore adds one entry to the batch, or notes why not.
+func (g *restoreGuard) restore(ctx context.Context, e api.BackupEntry, batch *restoreBatch) error {
+	done := batch.done
 	if name := g.revealedBy(e); name != "" {
 		note := fmt.Sprintf("namespace %s stays hidden from peers: to undo that, remove its annotation %s",
 			name, policy.GlobalNamespaceAnnotation)
@@ -61,7 +76,7 @@ func (g *restoreGuard) restore(ctx context.Context, e api.BackupEntry, done *api
 		hidden, _ := g.global.Intersect(policy.GlobalNamespaces(e.Value)).Names()
 		e.Value = policy.LocalNamespaces(g.Cluster, hidden).Encode()
 	}
-	return g.restoreWithID(ctx, e, g.ids, g.overwrite, done)
+	return g.restoreWithID(ctx, e, g.ids, g.overwrite, batch)
 }
 
 // inSet reports whether a key is in a durable set, or is the peers' copy of one that is.

@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 
+	"causeway/clustermesh/peering/castore"
 	"causeway/clustermesh/peering/records"
 	"causeway/identity"
 	"causeway/kvstore"
@@ -100,43 +101,52 @@ func (b Backups) valueOf(ctx context.Context, key string) ([]byte, error) {
 
 // restoreWithID is restoreEntry for entries that may depend on the cluster ID.
 func (b Backups) restoreWithID(
-	ctx context.Context, e api.BackupEntry, ids clusterIDs, overwrite bool, done *api.Restored,
+	ctx context.Context, e api.BackupEntry, ids clusterIDs, overwrite bool, batch *restoreBatch,
 ) error {
 	isIdentity := strings.HasPrefix(e.Key, identity.IDsPrefix(b.Cluster))
 	switch differs := ids.current != 0 && ids.current != ids.saved; {
 	case strings.HasPrefix(e.Key, identity.LabelsPrefix(b.Cluster)), differs && (isIdentity || e.Key == ClusterIDKey):
 		return nil
 	case isIdentity:
-		return b.restoreIdentity(ctx, e, done)
+		return b.restoreIdentity(ctx, e, batch)
 	case differs && strings.HasPrefix(e.Key, lb.ServicesPrefix(b.Cluster)):
 		if service, err := lb.DecodeService(e.Key, e.Value); err == nil {
 			service.ClusterID = uint8(ids.current) // applyID changes that of all Services
 			e.Value = lb.EncodeService(service)
 		}
 	}
-	return b.restoreEntry(ctx, e, overwrite, done)
+
+	alone := func() error { return b.restoreEntry(ctx, e, overwrite, batch.done) }
+	if e.Key == castore.Key {
+		return alone() // etcd may not be allowed to hold it.
+	}
+	return batch.create(ctx, alone, e)
 }
 
 // restoreIdentity writes both keys of an identity, or neither. Otherwise two label
 // sets could share a number, and with it their policies.
-func (b Backups) restoreIdentity(ctx context.Context, e api.BackupEntry, done *api.Restored) error {
+func (b Backups) restoreIdentity(ctx context.Context, e api.BackupEntry, batch *restoreBatch) error {
 	id, err := identity.DecodeIdentity(e.Key, e.Value)
 	if err != nil {
 		return nil // agents would reject it, and allocate another
 	}
 	labels := identity.LabelsKey(b.Cluster, id.Labels)
-	ops := []kvstore.Op{
-		{Kind: kvstore.OpPut, Key: e.Key, Value: e.Value}, {Kind: kvstore.OpPut, Key: labels, Value: e.Value},
+
+	alone := func() error {
+		ops := []kvstore.Op{
+			{Kind: kvstore.OpPut, Key: e.Key, Value: e.Value}, {Kind: kvstore.OpPut, Key: labels, Value: e.Value},
+		}
+		err := b.Store.Txn(ctx, []kvstore.Condition{{Key: e.Key}, {Key: labels}}, ops)
+		switch {
+		case err == nil:
+			batch.done.Written += len(ops)
+		case errors.Is(err, kvstore.ErrConflict):
+			batch.done.Same += len(ops)
+			err = nil
+		}
+		return err
 	}
-	err = b.Store.Txn(ctx, []kvstore.Condition{{Key: e.Key}, {Key: labels}}, ops)
-	switch {
-	case err == nil:
-		done.Written += len(ops)
-	case errors.Is(err, kvstore.ErrConflict):
-		done.Same += len(ops)
-		err = nil
-	}
-	return err
+	return batch.create(ctx, alone, e, api.BackupEntry{Key: labels, Value: e.Value})
 }
 
 // applyID must be a restore's last step, because it restarts an agent that runs it.
