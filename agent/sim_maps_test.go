@@ -241,11 +241,11 @@ func (s simSlow[T]) Prune(ctx context.Context, desired iter.Seq[T], synced func(
 }
 
 // batches delays a reconciler's UpdateAll.
-func (s simSlow[T]) batches(ctx context.Context, write func(iter.Seq[T]) error) func(iter.Seq[T]) error {
-	return func(objects iter.Seq[T]) error {
+func (s simSlow[T]) batches(write func(context.Context, iter.Seq[T]) error) func(context.Context, iter.Seq[T]) error {
+	return func(ctx context.Context, objects iter.Seq[T]) error {
 		if err := s.delay(ctx); err != nil {
 			return err
 		}
-		return write(objects)
+		return write(ctx, objects)
 	}
 }

@@ -12,12 +12,15 @@ import (
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
+
+	"causeway/internal/podend"
+	"causeway/internal/routedump"
 )
 
 // FindChainedLink returns the veth that another CNI plugin created between a
 // pod and the calling thread's network namespace. It does not modify it.
 func FindChainedLink(path, name string) (PodLink, error) {
-	pod, inner, err := openPodEnd(path, name)
+	pod, inner, err := podend.Open(path, name)
 	if err != nil {
 		return PodLink{}, err
 	}
@@ -110,14 +113,14 @@ func addressesIn(path string) map[netip.Addr]string {
 		return nil
 	}
 	defer pod.Close()
-	links, err := Dump(pod.LinkList)
+	links, err := routedump.Retry(pod.LinkList)
 	if err != nil {
 		return nil
 	}
 
 	found := map[netip.Addr]string{}
 	for _, link := range links {
-		addresses, err := Dump(func() ([]netlink.Addr, error) { return pod.AddrList(link, netlink.FAMILY_ALL) })
+		addresses, err := routedump.Retry(func() ([]netlink.Addr, error) { return pod.AddrList(link, netlink.FAMILY_ALL) })
 		if err != nil {
 			return nil
 		}

@@ -8,6 +8,8 @@ import (
 	"github.com/cilium/ebpf"
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
+
+	"causeway/internal/routedump"
 )
 
 // filterPriority is the highest tc priority. Cilium's filters use it too, and
@@ -121,7 +123,7 @@ func removeFilter(name string, ifindex int, at hook) error {
 // removeNamedFilters removes our named filter from every device but except,
 // which may be 0.
 func removeNamedFilters(name string, at hook, except int) error {
-	links, err := Dump(netlink.LinkList)
+	links, err := routedump.Retry(netlink.LinkList)
 	if err != nil {
 		return fmt.Errorf("listing links: %w", err)
 	}
@@ -138,7 +140,7 @@ func removeNamedFilters(name string, at hook, except int) error {
 // the device or its clsact qdisc is missing.
 func listFilters(ifindex int, at hook) ([]netlink.Filter, error) {
 	device := &netlink.Device{Index: ifindex}
-	filters, err := Dump(func() ([]netlink.Filter, error) { return netlink.FilterList(device, at.parent()) })
+	filters, err := routedump.Retry(func() ([]netlink.Filter, error) { return netlink.FilterList(device, at.parent()) })
 	if errors.Is(err, unix.ENODEV) || errors.Is(err, unix.EINVAL) {
 		return nil, nil
 	}

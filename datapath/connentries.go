@@ -14,6 +14,7 @@ import (
 // connEntries reads a connection table across its segments. It opens extensions
 // for each use, because the agent adds and removes them.
 type connEntries[K, V comparable] struct {
+	// first may lack its map, which is then opened like an extension if it exists.
 	first table[K, V]
 	// dir is the path of connDir.
 	dir, extensions string
@@ -21,13 +22,22 @@ type connEntries[K, V comparable] struct {
 
 func extensionName(extensions string, segment int) string { return extensions + strconv.Itoa(segment) }
 
-// segments yields the table's segments, which are valid during their iteration.
+// segments yields the table's maps, which are valid during their iteration.
 func (e *connEntries[K, V]) segments(writable bool, err *error) iter.Seq[*table[K, V]] {
 	return func(yield func(*table[K, V]) bool) {
-		more := yield(&e.first)
-		for segment := 1; more && segment < connSegments; segment++ {
+		segment := 0
+		more := true
+		if e.first.m != nil {
+			segment = 1
+			more = yield(&e.first)
+		}
+
+		for ; more && segment < connSegments; segment++ {
 			path := filepath.Join(e.dir, extensionName(e.extensions, segment))
 			m, failed := ebpf.LoadPinnedMap(path, &ebpf.LoadPinOptions{ReadOnly: !writable})
+			if segment == 0 && errors.Is(failed, fs.ErrNotExist) {
+				continue
+			}
 			if failed != nil {
 				if !errors.Is(failed, fs.ErrNotExist) {
 					*err = fmt.Errorf("open map %s: %w", path, failed)

@@ -65,7 +65,8 @@ func (t *connTable) adopt(later time.Duration) (err error) {
 	for _, job := range []sweepConnJob{sweepConnJobCONN_ADOPT_OPEN, sweepConnJobCONN_ADOPT_REST} {
 		r := t.request(job, later)
 		for segment, keys := range t.keys(t, &err) {
-			r.Ledger, r.First, r.Count = t.ledger(segment), t.sizes[segment], uint32(len(keys))/t.first.KeySize()
+			segment = min(segment, t.segments-1) // The first extension may have no ledger of its own yet.
+			r.Ledger, r.First, r.Count = t.ledger(segment), t.sizes[segment], uint32(len(keys))/t.first.keySize
 			if err := t.run(r, keys); err != nil {
 				return err
 			}
@@ -83,7 +84,7 @@ type keyLister func(t *connTable, err *error) iter.Seq2[int, []byte]
 
 func keysOf[K, V comparable](t *connTable, err *error) iter.Seq2[int, []byte] {
 	return func(yield func(int, []byte) bool) {
-		entries := connEntries[K, V]{first: table[K, V]{m: t.first}, dir: t.all.dir, extensions: t.extensions}
+		entries := connEntries[K, V]{first: table[K, V]{m: t.first.m}, dir: t.all.dir, extensions: t.extensions}
 		segment := 0
 		for m := range entries.segments(false, err) {
 			var batch []byte

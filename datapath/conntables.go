@@ -65,6 +65,7 @@ type connTables struct {
 	shared       map[string]*ebpf.Map
 	natSweeps    sweepPrograms
 	policySweeps policySweepPrograms
+	policyFirst  *lazyMap
 
 	// tables has those that the node uses.
 	tables [sweepConnTableCONN_TABLES]atomic.Pointer[connTable]
@@ -80,11 +81,12 @@ type connTables struct {
 // entries are freed after a minute.
 type connTable struct {
 	connKind
-	all          *connTables
-	id           sweepConnTable
-	first, outer *ebpf.Map
-	sweeper      *ebpf.Program
-	sizes        segmentSizes
+	all     *connTables
+	id      sweepConnTable
+	first   firstSegment
+	outer   *ebpf.Map
+	sweeper *ebpf.Program
+	sizes   segmentSizes
 
 	segments int
 	// draining means that the last segment gets no new connections.
@@ -167,6 +169,9 @@ func (c *connTables) Close() error {
 	for _, m := range c.shared {
 		err = errors.Join(err, m.Close())
 	}
+	if c.policyFirst != nil {
+		err = errors.Join(err, c.policyFirst.Close())
+	}
 	return err
 }
 
@@ -183,7 +188,7 @@ func (c *connTables) find(id sweepConnTable) *connTable {
 }
 
 // use lets a table admit connections. It is idempotent.
-func (c *connTables) use(id sweepConnTable, first *ebpf.Map, sweeper *ebpf.Program) error {
+func (c *connTables) use(id sweepConnTable, first firstSegment, sweeper *ebpf.Program) error {
 	if c.tables[id].Load() != nil {
 		return nil
 	}
@@ -195,8 +200,9 @@ func (c *connTables) use(id sweepConnTable, first *ebpf.Map, sweeper *ebpf.Progr
 
 	t := c.find(id)
 	t.first, t.sweeper, t.started = first, sweeper, uptime()
-	t.sizes = sizeSegments(first.MaxEntries(), t.entries, uint32(cpus))
-	if t.segments == 0 {
+	t.sizes = sizeSegments(first.capacity, t.entries, uint32(cpus))
+	err = t.ensureStorage()
+	if err == nil && t.segments == 0 {
 		err = t.begin()
 	}
 
@@ -249,9 +255,10 @@ func (t *connTable) writeLimits() (err error) {
 func (t *connTable) grow() error {
 	segment := t.segments
 	if segment > 0 {
-		if err := t.addExtension(segment); err != nil {
+		if err := errors.Join(t.createFirst(), t.addExtension(segment)); err != nil {
 			return err
 		}
+		t.nextAdoption = 0 // The extension may have entries of the first segment.
 	}
 
 	// A discarded ledger leaves its counts behind.
@@ -283,7 +290,7 @@ func (t *connTable) addExtension(segment int) error {
 	name := extensionName(t.extensions, segment)
 	extension, err := t.all.pin(&ebpf.MapSpec{
 		Name: name, Type: ebpf.Hash, Flags: unix.BPF_F_NO_PREALLOC,
-		KeySize: t.first.KeySize(), ValueSize: t.first.ValueSize(),
+		KeySize: t.first.keySize, ValueSize: t.first.valueSize,
 		MaxEntries: t.sizes[segment]*t.entries + spare,
 	})
 	if err != nil {
@@ -314,30 +321,33 @@ func (t *connTable) shrink() error {
 }
 
 // loadNAT starts the tables that need no policy.
-func (c *connTables) loadNAT(l *loader, variables map[string]any, masquerades bool) error {
+func (c *connTables) loadNAT(l *loader, nat *lazyMap, variables map[string]any, masquerades bool) error {
 	c.drops = l.maps[bpfMapDrops]
 	if err := l.load(&c.natSweeps, _SweepBytes, variables); err != nil {
 		return err
 	}
-	if err := c.use(sweepConnTableCONN_NAT, l.maps[bpfMapNat], c.natSweeps.SweepNat); err != nil {
+	if err := c.useLazy(sweepConnTableCONN_NAT, nat, c.natSweeps.SweepNat); err != nil {
 		return err
 	}
 	if !masquerades {
 		return c.discard(sweepConnTableCONN_MASQUERADE)
 	}
-	return c.use(sweepConnTableCONN_MASQUERADE, l.maps[bpfMapMasquerades], c.natSweeps.SweepMasquerade)
+	return c.use(sweepConnTableCONN_MASQUERADE, preallocated(l.maps[bpfMapMasquerades]), c.natSweeps.SweepMasquerade)
 }
 
 // usePolicy starts the tables of the policy programs, as far as their maps exist.
 func (c *connTables) usePolicy(v *PolicyView) error {
-	if err := c.use(sweepConnTableCONN_POLICY, v.all[judgeMapPolicyConns], c.policySweeps.SweepConnection); err != nil {
+	if c.policyFirst == nil {
+		c.policyFirst = newLazyPolicyMap(v.pinDir, policyConnsMap)
+	}
+	if err := c.useLazy(sweepConnTableCONN_POLICY, c.policyFirst, c.policySweeps.SweepConnection); err != nil {
 		return err
 	}
 	detours, err := v.lazy[detoursMap].open()
 	if detours == nil {
 		return err
 	}
-	return c.use(sweepConnTableCONN_REDIRECT, detours, c.policySweeps.SweepRedirect)
+	return c.use(sweepConnTableCONN_REDIRECT, preallocated(detours), c.policySweeps.SweepRedirect)
 }
 
 // closePolicy undoes usePolicy, for a view that is about to be closed.

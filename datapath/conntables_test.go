@@ -5,8 +5,10 @@ import (
 	"io"
 	"net"
 	"net/netip"
+	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -48,14 +50,24 @@ func (n *node) wantOpen(name string, want int) {
 	testenv.Eventually(n.mesh.t, name+" counts the open connections", func() bool { return n.tableUsage(name).Used == want })
 }
 
-// wantBounded checks a pinned LRU map, which would evict if it were allowed to fill.
+// wantBounded checks a table's maps, which would evict or reject if they were allowed to fill.
 func (n *node) wantBounded(name string, most int) {
 	t := n.mesh.t.(*testing.T)
 	t.Helper()
 	var key, value []byte
 	entries := 0
-	for all := n.pinned(t, name).Iterate(); all.Next(&key, &value); {
-		entries++
+	table := map[string]string{"nat": "conn_more_nat", "policy_conns": "conn_more_policy"}[name]
+	segments, _ := filepath.Glob(filepath.Join(n.config.PinDir, "programs/connections", table+"?"))
+	if table == "" {
+		segments = []string{filepath.Join(n.config.PinDir, name)}
+	}
+	if len(segments) == 0 {
+		t.Fatalf("%s has no map", name)
+	}
+	for _, path := range segments {
+		for all := n.pinned(t, strings.TrimPrefix(path, n.config.PinDir+"/")).Iterate(); all.Next(&key, &value); {
+			entries++
+		}
 	}
 	if entries > most {
 		t.Errorf("%s has %d entries, want at most %d", name, entries, most)
@@ -267,6 +279,7 @@ func TestConnectionsAreAdoptedBeyondALowerLimit(t *testing.T) {
 	at := n.openService(80, nil, n.addPod(302).serveIdentify().addr())
 	idle := client.ns.hoard(t, at, 2*smallTable)
 	n.config.MapSizes.Connections = smallTable
+	must(t, os.Remove(filepath.Join(n.config.PinDir, "programs/connections/conn_ledgers")))
 	n.upgrade()
 	n.wantOpen("nat-connections", 2*smallTable)
 	n.wantOpen("policy-connections", 2*smallTable)
@@ -281,21 +294,23 @@ func TestConnectionTablesGrowAndShrink(t *testing.T) {
 	client := n.addPod(300).allowAll()
 	at := n.openService(80, nil, n.addPod(301).serveIdentify().addr())
 	must(t, n.dp.ShrinkFirstSegments(smallTable))
-	extensions := func() int {
-		pins, _ := filepath.Glob(filepath.Join(n.config.PinDir, "programs/connections/conn_more_*1"))
+	tablesWith := func(segment string) int {
+		pins, _ := filepath.Glob(filepath.Join(n.config.PinDir, "programs/connections/conn_more_*"+segment))
 		return len(pins)
 	}
+	extensions := func() int { return tablesWith("1") }
 	client.ns.churn(t, at, smallTable)
 	n.tend(0)
-	if extensions() != 0 {
+	if tablesWith("0") != 0 {
 		t.Error("finished connections have made a table grow")
 	}
 	conns := client.ns.hoard(t, at, smallTable/3)
 	n.tend(0)
 	conns = append(conns, client.ns.hoard(t, at, 2*smallTable)...)
-	if len(conns) < 2*smallTable || extensions() != 2 {
-		t.Fatalf("%d connections fit, in %d extensions", len(conns), extensions())
+	if len(conns) < 2*smallTable || tablesWith("0") != 2 || extensions() != 2 {
+		t.Fatalf("%d connections fit, in %d first segments and %d extensions", len(conns), tablesWith("0"), extensions())
 	}
+	n.tend(0) // The first connections move to the extension's ledger.
 	client.ns.churn(t, at, smallTable)
 	view := n.dp.Policies().View()
 	onThread(func() { // as a proxy that has dropped root
@@ -309,7 +324,8 @@ func TestConnectionTablesGrowAndShrink(t *testing.T) {
 	n.limitConnections(smallTable)
 	n.wantOpen("nat-connections", len(conns))
 	n.wantOpen("policy-connections", len(conns))
-	if got := n.tableUsage("nat-connections").Extended; got < len(conns)-smallTable || got > len(conns)-smallTable/3 {
+	// Those from before the growth have stayed in the extension.
+	if got := n.tableUsage("nat-connections").Extended; got < len(conns)-smallTable || got > len(conns)-smallTable/8 {
 		t.Errorf("%d of %d connections count as beyond the first %d slots", got, len(conns), smallTable)
 	}
 	wantAlive(t, conns...)

@@ -164,13 +164,18 @@ func (t *connTable) sweepAll(later time.Duration) (err error) {
 	last := t.segments - 1
 	unneeded := last > 0 && kept[last] == 0 && (t.limit(last) == 0 || open[last-1] < t.limit(last-1)/8)
 	if unneeded && t.draining {
-		return t.shrink()
+		inUse, err := t.holdsEntries(last)
+		if err == nil && !inUse {
+			return t.shrink()
+		}
+		t.nextAdoption = min(t.nextAdoption, uptime()+maxSweepInterval)
+		return err
 	}
 	t.draining = unneeded
 	return t.writeLimits()
 }
 
-// growIfFilling adds a segment once about a quarter of the last one is open, well
+// growIfFilling adds a segment once about a quarter of each one is open, well
 // before one client has reached its share. It samples the highest slots, which fill
 // first.
 func (t *connTable) growIfFilling() error {
@@ -183,10 +188,14 @@ func (t *connTable) growIfFilling() error {
 		return nil
 	}
 
-	open, _, err := t.sweep(t.request(sweepConnJobCONN_SWEEP, 0), last, t.sizes[last]-growthSample, t.sizes[last])
-	if err != nil || open < growthSample/4 {
-		return err
+	for segment := last; segment >= 0; segment-- {
+		size := t.sizes[segment]
+		open, _, err := t.sweep(t.request(sweepConnJobCONN_SWEEP, 0), segment, size-growthSample, size)
+		if err != nil || open < growthSample/4 {
+			return err
+		}
 	}
+
 	if t.draining {
 		t.draining = false
 	} else if err := t.grow(); err != nil {

@@ -450,7 +450,7 @@ func (d *Datapath) loadPrograms(cfg Config, maps *bpfMaps) error {
 	}
 
 	for _, load := range []func() error{
-		func() error { return d.conns.loadNAT(l, variables, d.masqueradeIPs != nil) },
+		func() error { return d.conns.loadNAT(l, d.lazy[natMap], variables, d.masqueradeIPs != nil) },
 		func() error { return d.loadGuard(cfg, l) },
 		func() error { return d.loadWireGuard(cfg, l) },
 		func() error { return d.loadOutside(cfg, variables, l) },

@@ -63,7 +63,7 @@ var withoutGauge = []struct{ maps, reason string }{
 	{"faults paths redirects routers", "the test-bed's fault injection"},
 	{"PinNamespace()", "only a mount point"},
 	{"answersSpec()", "it is policy_answers: `dns-answers`"},
-	{"pinNew() resizeMap() enlarge()", "they create maps that are declared elsewhere"},
+	{"pinNew() replacePinned() enlarge()", "they create maps that are declared elsewhere"},
 }
 
 func TestEveryMapIsAccountedFor(t *testing.T) {

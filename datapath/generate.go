@@ -5,7 +5,7 @@ package datapath
 //
 // bpf2go compiles the objects from which Go types come. The first has the shared maps.
 //
-//go:generate go tool bpf2go -cc clang-16 -strip llvm-strip-16 -go-package datapath -target bpfel -type ip_addr -type session_key -type session -type export_key -type gateway_port bpf bpf/maps.c -- -O2 -Wall -Werror -Ibpf
+//go:generate go tool bpf2go -cc clang-16 -strip llvm-strip-16 -go-package datapath -target bpfel -type ip_addr -type session_key -type session -type export_key -type gateway_port -type backend -type slot_key -type split -type maglev_page -type l7_address_key -type l7_target -type nat bpf bpf/maps.c -- -O2 -Wall -Werror -Ibpf
 //go:generate go tool bpf2go -cc clang-16 -strip llvm-strip-16 -go-package datapath -target bpfel -no-global-types -type flow_sweep tracker bpf/flows.c -- -O2 -Wall -Werror -Ibpf
 //go:generate go tool bpf2go -cc clang-16 -strip llvm-strip-16 -go-package datapath -target bpfel -no-global-types -type subject -type rule_key -type effect -type class_key -type named_key -type named -type link_tuple -type nat_tuple -type detour -type question -type connection judge bpf/policy.c -- -O2 -Wall -Werror -Ibpf
 //go:generate go tool bpf2go -cc clang-16 -strip llvm-strip-16 -go-package datapath -target bpfel -no-global-types -type conn_request -type conn_peak -type conn_job -type conn_tally -type conn_table sweep bpf/nat_sweep.c -- -O2 -Wall -Werror -Ibpf

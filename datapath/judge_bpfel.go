@@ -123,115 +123,125 @@ type judgeSubject struct {
 //
 // Used for safe lookups in a Collection or CollectionSpec.
 const (
-	judgeMapAddresses          = "addresses"
-	judgeMapAliasRanges        = "alias_ranges"
-	judgeMapAliases            = "aliases"
-	judgeMapAttempts           = "attempts"
-	judgeMapAuthRoles          = "auth_roles"
-	judgeMapBackends           = "backends"
-	judgeMapBalancerProgram    = "balancer_program"
-	judgeMapClusterSlotsSlot   = "cluster_slots_slot"
-	judgeMapConnHolders        = "conn_holders"
-	judgeMapConnLedgers        = "conn_ledgers"
-	judgeMapConnMoreDetour     = "conn_more_detour"
-	judgeMapConnMoreNat        = "conn_more_nat"
-	judgeMapConnMorePolicy     = "conn_more_policy"
-	judgeMapConnRejections     = "conn_rejections"
-	judgeMapConnSettings       = "conn_settings"
-	judgeMapDrops              = "drops"
-	judgeMapDualPeersSlot      = "dual_peers_slot"
-	judgeMapEchoAnswers        = "echo_answers"
-	judgeMapEndpoints          = "endpoints"
-	judgeMapFlowCounters       = "flow_counters"
-	judgeMapFlowDatagrams      = "flow_datagrams"
-	judgeMapFlowEvents         = "flow_events"
-	judgeMapFlowLimits         = "flow_limits"
-	judgeMapFlowTable          = "flow_table"
-	judgeMapFlows              = "flows"
-	judgeMapFormerIdentities   = "former_identities"
-	judgeMapFragmented         = "fragmented"
-	judgeMapFrontends          = "frontends"
-	judgeMapGatewayIps         = "gateway_ips"
-	judgeMapGatewayListeners   = "gateway_listeners"
-	judgeMapGatewayPortsSlot   = "gateway_ports_slot"
-	judgeMapHandoverStage      = "handover_stage"
-	judgeMapHiddenSockets      = "hidden_sockets"
-	judgeMapIntercepts         = "intercepts"
-	judgeMapL7Addresses        = "l7_addresses"
-	judgeMapL7Listeners        = "l7_listeners"
-	judgeMapL7Targets          = "l7_targets"
-	judgeMapLearned            = "learned"
-	judgeMapMaglev             = "maglev"
-	judgeMapMoverProgram       = "mover_program"
-	judgeMapNat                = "nat"
-	judgeMapNodes              = "nodes"
-	judgeMapOpenPorts          = "open_ports"
-	judgeMapOrigins            = "origins"
-	judgeMapOutsideFrontends   = "outside_frontends"
-	judgeMapOwnAddresses       = "own_addresses"
-	judgeMapPeerExportsSlot    = "peer_exports_slot"
-	judgeMapPeerScopes         = "peer_scopes"
-	judgeMapPodLinks           = "pod_links"
-	judgeMapPolicyCache        = "policy_cache"
-	judgeMapPolicyClasses      = "policy_classes"
-	judgeMapPolicyConns        = "policy_conns"
-	judgeMapPolicyDenials      = "policy_denials"
-	judgeMapPolicyDetoursSlot  = "policy_detours_slot"
-	judgeMapPolicyEpoch        = "policy_epoch"
-	judgeMapPolicyNamedSlot    = "policy_named_slot"
-	judgeMapPolicyNodes        = "policy_nodes"
-	judgeMapPolicyPeers        = "policy_peers"
-	judgeMapPolicyPodCidrs     = "policy_pod_cidrs"
-	judgeMapPolicyPrograms     = "policy_programs"
-	judgeMapPolicyRanges       = "policy_ranges"
-	judgeMapPolicyRules        = "policy_rules"
-	judgeMapPolicySockets      = "policy_sockets"
-	judgeMapPolicySubjects     = "policy_subjects"
-	judgeMapPolicyWork         = "policy_work"
-	judgeMapScratch            = "scratch"
-	judgeMapSentPackets        = "sent_packets"
-	judgeMapServices           = "services"
-	judgeMapSessionsSlot       = "sessions_slot"
-	judgeMapSightings          = "sightings"
-	judgeMapSlots              = "slots"
-	judgeMapSocketBackends     = "socket_backends"
-	judgeMapSources            = "sources"
-	judgeMapSplits             = "splits"
-	judgeMapTcpPeers           = "tcp_peers"
-	judgeMapTranslations       = "translations"
-	judgeMapUdpPeers           = "udp_peers"
-	judgeMapUdpShares          = "udp_shares"
-	judgeMapUnderlayFragments  = "underlay_fragments"
-	judgeProgFromNode          = "from_node"
-	judgeProgJudgeEgress       = "judge_egress"
-	judgeProgJudgeIngress      = "judge_ingress"
-	judgeProgToNode            = "to_node"
-	judgeProgToPod             = "to_pod"
-	judgeVarBesideCilium       = "beside_cilium"
-	judgeVarChainedCluster     = "chained_cluster"
-	judgeVarClusterSlotsTypes  = "cluster_slots_types"
-	judgeVarConnNumbers        = "conn_numbers"
-	judgeVarDualPeersTypes     = "dual_peers_types"
-	judgeVarFlowsEnabled       = "flows_enabled"
-	judgeVarGatewayPortsTypes  = "gateway_ports_types"
-	judgeVarGatewayUid         = "gateway_uid"
-	judgeVarHandover           = "handover"
-	judgeVarJoinedHost         = "joined_host"
-	judgeVarLazyIndex          = "lazy_index"
-	judgeVarNodeAddress        = "node_address"
-	judgeVarNodeNamespace      = "node_namespace"
-	judgeVarNodeOther          = "node_other"
-	judgeVarNumberedCluster    = "numbered_cluster"
-	judgeVarOwnCluster         = "own_cluster"
-	judgeVarPeerExportsTypes   = "peer_exports_types"
-	judgeVarPodSideAddress     = "pod_side_address"
-	judgeVarPodSideOther       = "pod_side_other"
-	judgeVarPolicyDetoursTypes = "policy_detours_types"
-	judgeVarPolicyNamedTypes   = "policy_named_types"
-	judgeVarScratchKeys        = "scratch_keys"
-	judgeVarSessionsTypes      = "sessions_types"
-	judgeVarTunnelIfindex      = "tunnel_ifindex"
-	judgeVarVxlanPort          = "vxlan_port"
+	judgeMapAddresses             = "addresses"
+	judgeMapAliasRanges           = "alias_ranges"
+	judgeMapAliases               = "aliases"
+	judgeMapAttempts              = "attempts"
+	judgeMapAuthRoles             = "auth_roles"
+	judgeMapBackendsSlot          = "backends_slot"
+	judgeMapBalancerProgram       = "balancer_program"
+	judgeMapClusterSlotsSlot      = "cluster_slots_slot"
+	judgeMapConnHolders           = "conn_holders"
+	judgeMapConnLedgers           = "conn_ledgers"
+	judgeMapConnMoreDetour        = "conn_more_detour"
+	judgeMapConnMoreNat           = "conn_more_nat"
+	judgeMapConnMorePolicy        = "conn_more_policy"
+	judgeMapConnRejections        = "conn_rejections"
+	judgeMapConnSettings          = "conn_settings"
+	judgeMapDrops                 = "drops"
+	judgeMapDualPeersSlot         = "dual_peers_slot"
+	judgeMapEchoAnswers           = "echo_answers"
+	judgeMapEndpoints             = "endpoints"
+	judgeMapFlowCounters          = "flow_counters"
+	judgeMapFlowDatagrams         = "flow_datagrams"
+	judgeMapFlowEvents            = "flow_events"
+	judgeMapFlowLimits            = "flow_limits"
+	judgeMapFlowTable             = "flow_table"
+	judgeMapFlows                 = "flows"
+	judgeMapFormerIdentities      = "former_identities"
+	judgeMapFragmented            = "fragmented"
+	judgeMapFrontends             = "frontends"
+	judgeMapGatewayIpsSlot        = "gateway_ips_slot"
+	judgeMapGatewayListeners      = "gateway_listeners"
+	judgeMapGatewayPortsSlot      = "gateway_ports_slot"
+	judgeMapHandoverStage         = "handover_stage"
+	judgeMapHiddenSockets         = "hidden_sockets"
+	judgeMapIntercepts            = "intercepts"
+	judgeMapL7AddressesSlot       = "l7_addresses_slot"
+	judgeMapL7Listeners           = "l7_listeners"
+	judgeMapL7TargetsSlot         = "l7_targets_slot"
+	judgeMapLearned               = "learned"
+	judgeMapMaglevSlot            = "maglev_slot"
+	judgeMapMoverProgram          = "mover_program"
+	judgeMapNatSlot               = "nat_slot"
+	judgeMapNodes                 = "nodes"
+	judgeMapOpenPorts             = "open_ports"
+	judgeMapOrigins               = "origins"
+	judgeMapOutsideFrontendsSlot  = "outside_frontends_slot"
+	judgeMapOwnAddresses          = "own_addresses"
+	judgeMapPeerExportsSlot       = "peer_exports_slot"
+	judgeMapPeerScopes            = "peer_scopes"
+	judgeMapPodLinks              = "pod_links"
+	judgeMapPolicyCache           = "policy_cache"
+	judgeMapPolicyClasses         = "policy_classes"
+	judgeMapPolicyConnsSlot       = "policy_conns_slot"
+	judgeMapPolicyDenials         = "policy_denials"
+	judgeMapPolicyDetoursSlot     = "policy_detours_slot"
+	judgeMapPolicyEpoch           = "policy_epoch"
+	judgeMapPolicyNamedSlot       = "policy_named_slot"
+	judgeMapPolicyNodes           = "policy_nodes"
+	judgeMapPolicyPeers           = "policy_peers"
+	judgeMapPolicyPodCidrs        = "policy_pod_cidrs"
+	judgeMapPolicyPrograms        = "policy_programs"
+	judgeMapPolicyRanges          = "policy_ranges"
+	judgeMapPolicyRules           = "policy_rules"
+	judgeMapPolicySockets         = "policy_sockets"
+	judgeMapPolicySubjects        = "policy_subjects"
+	judgeMapPolicyWork            = "policy_work"
+	judgeMapScratch               = "scratch"
+	judgeMapSentPackets           = "sent_packets"
+	judgeMapServices              = "services"
+	judgeMapSessionsSlot          = "sessions_slot"
+	judgeMapSightings             = "sightings"
+	judgeMapSlotsSlot             = "slots_slot"
+	judgeMapSocketBackends        = "socket_backends"
+	judgeMapSources               = "sources"
+	judgeMapSplitsSlot            = "splits_slot"
+	judgeMapTcpPeers              = "tcp_peers"
+	judgeMapTranslations          = "translations"
+	judgeMapUdpPeers              = "udp_peers"
+	judgeMapUdpShares             = "udp_shares"
+	judgeMapUnderlayFragments     = "underlay_fragments"
+	judgeProgFromNode             = "from_node"
+	judgeProgJudgeEgress          = "judge_egress"
+	judgeProgJudgeIngress         = "judge_ingress"
+	judgeProgToNode               = "to_node"
+	judgeProgToPod                = "to_pod"
+	judgeVarBackendsTypes         = "backends_types"
+	judgeVarBesideCilium          = "beside_cilium"
+	judgeVarChainedCluster        = "chained_cluster"
+	judgeVarClusterSlotsTypes     = "cluster_slots_types"
+	judgeVarConnNumbers           = "conn_numbers"
+	judgeVarDualPeersTypes        = "dual_peers_types"
+	judgeVarFlowsEnabled          = "flows_enabled"
+	judgeVarGatewayIpsTypes       = "gateway_ips_types"
+	judgeVarGatewayPortsTypes     = "gateway_ports_types"
+	judgeVarGatewayUid            = "gateway_uid"
+	judgeVarHandover              = "handover"
+	judgeVarJoinedHost            = "joined_host"
+	judgeVarL7AddressesTypes      = "l7_addresses_types"
+	judgeVarL7TargetsTypes        = "l7_targets_types"
+	judgeVarLazyIndex             = "lazy_index"
+	judgeVarMaglevTypes           = "maglev_types"
+	judgeVarNatTypes              = "nat_types"
+	judgeVarNodeAddress           = "node_address"
+	judgeVarNodeNamespace         = "node_namespace"
+	judgeVarNodeOther             = "node_other"
+	judgeVarNumberedCluster       = "numbered_cluster"
+	judgeVarOutsideFrontendsTypes = "outside_frontends_types"
+	judgeVarOwnCluster            = "own_cluster"
+	judgeVarPeerExportsTypes      = "peer_exports_types"
+	judgeVarPodSideAddress        = "pod_side_address"
+	judgeVarPodSideOther          = "pod_side_other"
+	judgeVarPolicyConnsTypes      = "policy_conns_types"
+	judgeVarPolicyDetoursTypes    = "policy_detours_types"
+	judgeVarPolicyNamedTypes      = "policy_named_types"
+	judgeVarScratchKeys           = "scratch_keys"
+	judgeVarSessionsTypes         = "sessions_types"
+	judgeVarSlotsTypes            = "slots_types"
+	judgeVarSplitsTypes           = "splits_types"
+	judgeVarTunnelIfindex         = "tunnel_ifindex"
+	judgeVarVxlanPort             = "vxlan_port"
 )
 
 // loadJudge returns the embedded CollectionSpec for judge.
@@ -287,116 +297,126 @@ type judgeProgramSpecs struct {
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type judgeMapSpecs struct {
-	Addresses         *ebpf.MapSpec `ebpf:"addresses"`
-	AliasRanges       *ebpf.MapSpec `ebpf:"alias_ranges"`
-	Aliases           *ebpf.MapSpec `ebpf:"aliases"`
-	Attempts          *ebpf.MapSpec `ebpf:"attempts"`
-	AuthRoles         *ebpf.MapSpec `ebpf:"auth_roles"`
-	Backends          *ebpf.MapSpec `ebpf:"backends"`
-	BalancerProgram   *ebpf.MapSpec `ebpf:"balancer_program"`
-	ClusterSlotsSlot  *ebpf.MapSpec `ebpf:"cluster_slots_slot"`
-	ConnHolders       *ebpf.MapSpec `ebpf:"conn_holders"`
-	ConnLedgers       *ebpf.MapSpec `ebpf:"conn_ledgers"`
-	ConnMoreDetour    *ebpf.MapSpec `ebpf:"conn_more_detour"`
-	ConnMoreNat       *ebpf.MapSpec `ebpf:"conn_more_nat"`
-	ConnMorePolicy    *ebpf.MapSpec `ebpf:"conn_more_policy"`
-	ConnRejections    *ebpf.MapSpec `ebpf:"conn_rejections"`
-	ConnSettings      *ebpf.MapSpec `ebpf:"conn_settings"`
-	Drops             *ebpf.MapSpec `ebpf:"drops"`
-	DualPeersSlot     *ebpf.MapSpec `ebpf:"dual_peers_slot"`
-	EchoAnswers       *ebpf.MapSpec `ebpf:"echo_answers"`
-	Endpoints         *ebpf.MapSpec `ebpf:"endpoints"`
-	FlowCounters      *ebpf.MapSpec `ebpf:"flow_counters"`
-	FlowDatagrams     *ebpf.MapSpec `ebpf:"flow_datagrams"`
-	FlowEvents        *ebpf.MapSpec `ebpf:"flow_events"`
-	FlowLimits        *ebpf.MapSpec `ebpf:"flow_limits"`
-	FlowTable         *ebpf.MapSpec `ebpf:"flow_table"`
-	Flows             *ebpf.MapSpec `ebpf:"flows"`
-	FormerIdentities  *ebpf.MapSpec `ebpf:"former_identities"`
-	Fragmented        *ebpf.MapSpec `ebpf:"fragmented"`
-	Frontends         *ebpf.MapSpec `ebpf:"frontends"`
-	GatewayIps        *ebpf.MapSpec `ebpf:"gateway_ips"`
-	GatewayListeners  *ebpf.MapSpec `ebpf:"gateway_listeners"`
-	GatewayPortsSlot  *ebpf.MapSpec `ebpf:"gateway_ports_slot"`
-	HandoverStage     *ebpf.MapSpec `ebpf:"handover_stage"`
-	HiddenSockets     *ebpf.MapSpec `ebpf:"hidden_sockets"`
-	Intercepts        *ebpf.MapSpec `ebpf:"intercepts"`
-	L7Addresses       *ebpf.MapSpec `ebpf:"l7_addresses"`
-	L7Listeners       *ebpf.MapSpec `ebpf:"l7_listeners"`
-	L7Targets         *ebpf.MapSpec `ebpf:"l7_targets"`
-	Learned           *ebpf.MapSpec `ebpf:"learned"`
-	Maglev            *ebpf.MapSpec `ebpf:"maglev"`
-	MoverProgram      *ebpf.MapSpec `ebpf:"mover_program"`
-	Nat               *ebpf.MapSpec `ebpf:"nat"`
-	Nodes             *ebpf.MapSpec `ebpf:"nodes"`
-	OpenPorts         *ebpf.MapSpec `ebpf:"open_ports"`
-	Origins           *ebpf.MapSpec `ebpf:"origins"`
-	OutsideFrontends  *ebpf.MapSpec `ebpf:"outside_frontends"`
-	OwnAddresses      *ebpf.MapSpec `ebpf:"own_addresses"`
-	PeerExportsSlot   *ebpf.MapSpec `ebpf:"peer_exports_slot"`
-	PeerScopes        *ebpf.MapSpec `ebpf:"peer_scopes"`
-	PodLinks          *ebpf.MapSpec `ebpf:"pod_links"`
-	PolicyCache       *ebpf.MapSpec `ebpf:"policy_cache"`
-	PolicyClasses     *ebpf.MapSpec `ebpf:"policy_classes"`
-	PolicyConns       *ebpf.MapSpec `ebpf:"policy_conns"`
-	PolicyDenials     *ebpf.MapSpec `ebpf:"policy_denials"`
-	PolicyDetoursSlot *ebpf.MapSpec `ebpf:"policy_detours_slot"`
-	PolicyEpoch       *ebpf.MapSpec `ebpf:"policy_epoch"`
-	PolicyNamedSlot   *ebpf.MapSpec `ebpf:"policy_named_slot"`
-	PolicyNodes       *ebpf.MapSpec `ebpf:"policy_nodes"`
-	PolicyPeers       *ebpf.MapSpec `ebpf:"policy_peers"`
-	PolicyPodCidrs    *ebpf.MapSpec `ebpf:"policy_pod_cidrs"`
-	PolicyPrograms    *ebpf.MapSpec `ebpf:"policy_programs"`
-	PolicyRanges      *ebpf.MapSpec `ebpf:"policy_ranges"`
-	PolicyRules       *ebpf.MapSpec `ebpf:"policy_rules"`
-	PolicySockets     *ebpf.MapSpec `ebpf:"policy_sockets"`
-	PolicySubjects    *ebpf.MapSpec `ebpf:"policy_subjects"`
-	PolicyWork        *ebpf.MapSpec `ebpf:"policy_work"`
-	Scratch           *ebpf.MapSpec `ebpf:"scratch"`
-	SentPackets       *ebpf.MapSpec `ebpf:"sent_packets"`
-	Services          *ebpf.MapSpec `ebpf:"services"`
-	SessionsSlot      *ebpf.MapSpec `ebpf:"sessions_slot"`
-	Sightings         *ebpf.MapSpec `ebpf:"sightings"`
-	Slots             *ebpf.MapSpec `ebpf:"slots"`
-	SocketBackends    *ebpf.MapSpec `ebpf:"socket_backends"`
-	Sources           *ebpf.MapSpec `ebpf:"sources"`
-	Splits            *ebpf.MapSpec `ebpf:"splits"`
-	TcpPeers          *ebpf.MapSpec `ebpf:"tcp_peers"`
-	Translations      *ebpf.MapSpec `ebpf:"translations"`
-	UdpPeers          *ebpf.MapSpec `ebpf:"udp_peers"`
-	UdpShares         *ebpf.MapSpec `ebpf:"udp_shares"`
-	UnderlayFragments *ebpf.MapSpec `ebpf:"underlay_fragments"`
+	Addresses            *ebpf.MapSpec `ebpf:"addresses"`
+	AliasRanges          *ebpf.MapSpec `ebpf:"alias_ranges"`
+	Aliases              *ebpf.MapSpec `ebpf:"aliases"`
+	Attempts             *ebpf.MapSpec `ebpf:"attempts"`
+	AuthRoles            *ebpf.MapSpec `ebpf:"auth_roles"`
+	BackendsSlot         *ebpf.MapSpec `ebpf:"backends_slot"`
+	BalancerProgram      *ebpf.MapSpec `ebpf:"balancer_program"`
+	ClusterSlotsSlot     *ebpf.MapSpec `ebpf:"cluster_slots_slot"`
+	ConnHolders          *ebpf.MapSpec `ebpf:"conn_holders"`
+	ConnLedgers          *ebpf.MapSpec `ebpf:"conn_ledgers"`
+	ConnMoreDetour       *ebpf.MapSpec `ebpf:"conn_more_detour"`
+	ConnMoreNat          *ebpf.MapSpec `ebpf:"conn_more_nat"`
+	ConnMorePolicy       *ebpf.MapSpec `ebpf:"conn_more_policy"`
+	ConnRejections       *ebpf.MapSpec `ebpf:"conn_rejections"`
+	ConnSettings         *ebpf.MapSpec `ebpf:"conn_settings"`
+	Drops                *ebpf.MapSpec `ebpf:"drops"`
+	DualPeersSlot        *ebpf.MapSpec `ebpf:"dual_peers_slot"`
+	EchoAnswers          *ebpf.MapSpec `ebpf:"echo_answers"`
+	Endpoints            *ebpf.MapSpec `ebpf:"endpoints"`
+	FlowCounters         *ebpf.MapSpec `ebpf:"flow_counters"`
+	FlowDatagrams        *ebpf.MapSpec `ebpf:"flow_datagrams"`
+	FlowEvents           *ebpf.MapSpec `ebpf:"flow_events"`
+	FlowLimits           *ebpf.MapSpec `ebpf:"flow_limits"`
+	FlowTable            *ebpf.MapSpec `ebpf:"flow_table"`
+	Flows                *ebpf.MapSpec `ebpf:"flows"`
+	FormerIdentities     *ebpf.MapSpec `ebpf:"former_identities"`
+	Fragmented           *ebpf.MapSpec `ebpf:"fragmented"`
+	Frontends            *ebpf.MapSpec `ebpf:"frontends"`
+	GatewayIpsSlot       *ebpf.MapSpec `ebpf:"gateway_ips_slot"`
+	GatewayListeners     *ebpf.MapSpec `ebpf:"gateway_listeners"`
+	GatewayPortsSlot     *ebpf.MapSpec `ebpf:"gateway_ports_slot"`
+	HandoverStage        *ebpf.MapSpec `ebpf:"handover_stage"`
+	HiddenSockets        *ebpf.MapSpec `ebpf:"hidden_sockets"`
+	Intercepts           *ebpf.MapSpec `ebpf:"intercepts"`
+	L7AddressesSlot      *ebpf.MapSpec `ebpf:"l7_addresses_slot"`
+	L7Listeners          *ebpf.MapSpec `ebpf:"l7_listeners"`
+	L7TargetsSlot        *ebpf.MapSpec `ebpf:"l7_targets_slot"`
+	Learned              *ebpf.MapSpec `ebpf:"learned"`
+	MaglevSlot           *ebpf.MapSpec `ebpf:"maglev_slot"`
+	MoverProgram         *ebpf.MapSpec `ebpf:"mover_program"`
+	NatSlot              *ebpf.MapSpec `ebpf:"nat_slot"`
+	Nodes                *ebpf.MapSpec `ebpf:"nodes"`
+	OpenPorts            *ebpf.MapSpec `ebpf:"open_ports"`
+	Origins              *ebpf.MapSpec `ebpf:"origins"`
+	OutsideFrontendsSlot *ebpf.MapSpec `ebpf:"outside_frontends_slot"`
+	OwnAddresses         *ebpf.MapSpec `ebpf:"own_addresses"`
+	PeerExportsSlot      *ebpf.MapSpec `ebpf:"peer_exports_slot"`
+	PeerScopes           *ebpf.MapSpec `ebpf:"peer_scopes"`
+	PodLinks             *ebpf.MapSpec `ebpf:"pod_links"`
+	PolicyCache          *ebpf.MapSpec `ebpf:"policy_cache"`
+	PolicyClasses        *ebpf.MapSpec `ebpf:"policy_classes"`
+	PolicyConnsSlot      *ebpf.MapSpec `ebpf:"policy_conns_slot"`
+	PolicyDenials        *ebpf.MapSpec `ebpf:"policy_denials"`
+	PolicyDetoursSlot    *ebpf.MapSpec `ebpf:"policy_detours_slot"`
+	PolicyEpoch          *ebpf.MapSpec `ebpf:"policy_epoch"`
+	PolicyNamedSlot      *ebpf.MapSpec `ebpf:"policy_named_slot"`
+	PolicyNodes          *ebpf.MapSpec `ebpf:"policy_nodes"`
+	PolicyPeers          *ebpf.MapSpec `ebpf:"policy_peers"`
+	PolicyPodCidrs       *ebpf.MapSpec `ebpf:"policy_pod_cidrs"`
+	PolicyPrograms       *ebpf.MapSpec `ebpf:"policy_programs"`
+	PolicyRanges         *ebpf.MapSpec `ebpf:"policy_ranges"`
+	PolicyRules          *ebpf.MapSpec `ebpf:"policy_rules"`
+	PolicySockets        *ebpf.MapSpec `ebpf:"policy_sockets"`
+	PolicySubjects       *ebpf.MapSpec `ebpf:"policy_subjects"`
+	PolicyWork           *ebpf.MapSpec `ebpf:"policy_work"`
+	Scratch              *ebpf.MapSpec `ebpf:"scratch"`
+	SentPackets          *ebpf.MapSpec `ebpf:"sent_packets"`
+	Services             *ebpf.MapSpec `ebpf:"services"`
+	SessionsSlot         *ebpf.MapSpec `ebpf:"sessions_slot"`
+	Sightings            *ebpf.MapSpec `ebpf:"sightings"`
+	SlotsSlot            *ebpf.MapSpec `ebpf:"slots_slot"`
+	SocketBackends       *ebpf.MapSpec `ebpf:"socket_backends"`
+	Sources              *ebpf.MapSpec `ebpf:"sources"`
+	SplitsSlot           *ebpf.MapSpec `ebpf:"splits_slot"`
+	TcpPeers             *ebpf.MapSpec `ebpf:"tcp_peers"`
+	Translations         *ebpf.MapSpec `ebpf:"translations"`
+	UdpPeers             *ebpf.MapSpec `ebpf:"udp_peers"`
+	UdpShares            *ebpf.MapSpec `ebpf:"udp_shares"`
+	UnderlayFragments    *ebpf.MapSpec `ebpf:"underlay_fragments"`
 }
 
 // judgeVariableSpecs contains global variables before they are loaded into the kernel.
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type judgeVariableSpecs struct {
-	BesideCilium       *ebpf.VariableSpec `ebpf:"beside_cilium"`
-	ChainedCluster     *ebpf.VariableSpec `ebpf:"chained_cluster"`
-	ClusterSlotsTypes  *ebpf.VariableSpec `ebpf:"cluster_slots_types"`
-	ConnNumbers        *ebpf.VariableSpec `ebpf:"conn_numbers"`
-	DualPeersTypes     *ebpf.VariableSpec `ebpf:"dual_peers_types"`
-	FlowsEnabled       *ebpf.VariableSpec `ebpf:"flows_enabled"`
-	GatewayPortsTypes  *ebpf.VariableSpec `ebpf:"gateway_ports_types"`
-	GatewayUid         *ebpf.VariableSpec `ebpf:"gateway_uid"`
-	Handover           *ebpf.VariableSpec `ebpf:"handover"`
-	JoinedHost         *ebpf.VariableSpec `ebpf:"joined_host"`
-	LazyIndex          *ebpf.VariableSpec `ebpf:"lazy_index"`
-	NodeAddress        *ebpf.VariableSpec `ebpf:"node_address"`
-	NodeNamespace      *ebpf.VariableSpec `ebpf:"node_namespace"`
-	NodeOther          *ebpf.VariableSpec `ebpf:"node_other"`
-	NumberedCluster    *ebpf.VariableSpec `ebpf:"numbered_cluster"`
-	OwnCluster         *ebpf.VariableSpec `ebpf:"own_cluster"`
-	PeerExportsTypes   *ebpf.VariableSpec `ebpf:"peer_exports_types"`
-	PodSideAddress     *ebpf.VariableSpec `ebpf:"pod_side_address"`
-	PodSideOther       *ebpf.VariableSpec `ebpf:"pod_side_other"`
-	PolicyDetoursTypes *ebpf.VariableSpec `ebpf:"policy_detours_types"`
-	PolicyNamedTypes   *ebpf.VariableSpec `ebpf:"policy_named_types"`
-	ScratchKeys        *ebpf.VariableSpec `ebpf:"scratch_keys"`
-	SessionsTypes      *ebpf.VariableSpec `ebpf:"sessions_types"`
-	TunnelIfindex      *ebpf.VariableSpec `ebpf:"tunnel_ifindex"`
-	VxlanPort          *ebpf.VariableSpec `ebpf:"vxlan_port"`
+	BackendsTypes         *ebpf.VariableSpec `ebpf:"backends_types"`
+	BesideCilium          *ebpf.VariableSpec `ebpf:"beside_cilium"`
+	ChainedCluster        *ebpf.VariableSpec `ebpf:"chained_cluster"`
+	ClusterSlotsTypes     *ebpf.VariableSpec `ebpf:"cluster_slots_types"`
+	ConnNumbers           *ebpf.VariableSpec `ebpf:"conn_numbers"`
+	DualPeersTypes        *ebpf.VariableSpec `ebpf:"dual_peers_types"`
+	FlowsEnabled          *ebpf.VariableSpec `ebpf:"flows_enabled"`
+	GatewayIpsTypes       *ebpf.VariableSpec `ebpf:"gateway_ips_types"`
+	GatewayPortsTypes     *ebpf.VariableSpec `ebpf:"gateway_ports_types"`
+	GatewayUid            *ebpf.VariableSpec `ebpf:"gateway_uid"`
+	Handover              *ebpf.VariableSpec `ebpf:"handover"`
+	JoinedHost            *ebpf.VariableSpec `ebpf:"joined_host"`
+	L7AddressesTypes      *ebpf.VariableSpec `ebpf:"l7_addresses_types"`
+	L7TargetsTypes        *ebpf.VariableSpec `ebpf:"l7_targets_types"`
+	LazyIndex             *ebpf.VariableSpec `ebpf:"lazy_index"`
+	MaglevTypes           *ebpf.VariableSpec `ebpf:"maglev_types"`
+	NatTypes              *ebpf.VariableSpec `ebpf:"nat_types"`
+	NodeAddress           *ebpf.VariableSpec `ebpf:"node_address"`
+	NodeNamespace         *ebpf.VariableSpec `ebpf:"node_namespace"`
+	NodeOther             *ebpf.VariableSpec `ebpf:"node_other"`
+	NumberedCluster       *ebpf.VariableSpec `ebpf:"numbered_cluster"`
+	OutsideFrontendsTypes *ebpf.VariableSpec `ebpf:"outside_frontends_types"`
+	OwnCluster            *ebpf.VariableSpec `ebpf:"own_cluster"`
+	PeerExportsTypes      *ebpf.VariableSpec `ebpf:"peer_exports_types"`
+	PodSideAddress        *ebpf.VariableSpec `ebpf:"pod_side_address"`
+	PodSideOther          *ebpf.VariableSpec `ebpf:"pod_side_other"`
+	PolicyConnsTypes      *ebpf.VariableSpec `ebpf:"policy_conns_types"`
+	PolicyDetoursTypes    *ebpf.VariableSpec `ebpf:"policy_detours_types"`
+	PolicyNamedTypes      *ebpf.VariableSpec `ebpf:"policy_named_types"`
+	ScratchKeys           *ebpf.VariableSpec `ebpf:"scratch_keys"`
+	SessionsTypes         *ebpf.VariableSpec `ebpf:"sessions_types"`
+	SlotsTypes            *ebpf.VariableSpec `ebpf:"slots_types"`
+	SplitsTypes           *ebpf.VariableSpec `ebpf:"splits_types"`
+	TunnelIfindex         *ebpf.VariableSpec `ebpf:"tunnel_ifindex"`
+	VxlanPort             *ebpf.VariableSpec `ebpf:"vxlan_port"`
 }
 
 // judgeObjects contains all objects after they have been loaded into the kernel.
@@ -419,85 +439,85 @@ func (o *judgeObjects) Close() error {
 //
 // It can be passed to loadJudgeObjects or ebpf.CollectionSpec.LoadAndAssign.
 type judgeMaps struct {
-	Addresses         *ebpf.Map `ebpf:"addresses"`
-	AliasRanges       *ebpf.Map `ebpf:"alias_ranges"`
-	Aliases           *ebpf.Map `ebpf:"aliases"`
-	Attempts          *ebpf.Map `ebpf:"attempts"`
-	AuthRoles         *ebpf.Map `ebpf:"auth_roles"`
-	Backends          *ebpf.Map `ebpf:"backends"`
-	BalancerProgram   *ebpf.Map `ebpf:"balancer_program"`
-	ClusterSlotsSlot  *ebpf.Map `ebpf:"cluster_slots_slot"`
-	ConnHolders       *ebpf.Map `ebpf:"conn_holders"`
-	ConnLedgers       *ebpf.Map `ebpf:"conn_ledgers"`
-	ConnMoreDetour    *ebpf.Map `ebpf:"conn_more_detour"`
-	ConnMoreNat       *ebpf.Map `ebpf:"conn_more_nat"`
-	ConnMorePolicy    *ebpf.Map `ebpf:"conn_more_policy"`
-	ConnRejections    *ebpf.Map `ebpf:"conn_rejections"`
-	ConnSettings      *ebpf.Map `ebpf:"conn_settings"`
-	Drops             *ebpf.Map `ebpf:"drops"`
-	DualPeersSlot     *ebpf.Map `ebpf:"dual_peers_slot"`
-	EchoAnswers       *ebpf.Map `ebpf:"echo_answers"`
-	Endpoints         *ebpf.Map `ebpf:"endpoints"`
-	FlowCounters      *ebpf.Map `ebpf:"flow_counters"`
-	FlowDatagrams     *ebpf.Map `ebpf:"flow_datagrams"`
-	FlowEvents        *ebpf.Map `ebpf:"flow_events"`
-	FlowLimits        *ebpf.Map `ebpf:"flow_limits"`
-	FlowTable         *ebpf.Map `ebpf:"flow_table"`
-	Flows             *ebpf.Map `ebpf:"flows"`
-	FormerIdentities  *ebpf.Map `ebpf:"former_identities"`
-	Fragmented        *ebpf.Map `ebpf:"fragmented"`
-	Frontends         *ebpf.Map `ebpf:"frontends"`
-	GatewayIps        *ebpf.Map `ebpf:"gateway_ips"`
-	GatewayListeners  *ebpf.Map `ebpf:"gateway_listeners"`
-	GatewayPortsSlot  *ebpf.Map `ebpf:"gateway_ports_slot"`
-	HandoverStage     *ebpf.Map `ebpf:"handover_stage"`
-	HiddenSockets     *ebpf.Map `ebpf:"hidden_sockets"`
-	Intercepts        *ebpf.Map `ebpf:"intercepts"`
-	L7Addresses       *ebpf.Map `ebpf:"l7_addresses"`
-	L7Listeners       *ebpf.Map `ebpf:"l7_listeners"`
-	L7Targets         *ebpf.Map `ebpf:"l7_targets"`
-	Learned           *ebpf.Map `ebpf:"learned"`
-	Maglev            *ebpf.Map `ebpf:"maglev"`
-	MoverProgram      *ebpf.Map `ebpf:"mover_program"`
-	Nat               *ebpf.Map `ebpf:"nat"`
-	Nodes             *ebpf.Map `ebpf:"nodes"`
-	OpenPorts         *ebpf.Map `ebpf:"open_ports"`
-	Origins           *ebpf.Map `ebpf:"origins"`
-	OutsideFrontends  *ebpf.Map `ebpf:"outside_frontends"`
-	OwnAddresses      *ebpf.Map `ebpf:"own_addresses"`
-	PeerExportsSlot   *ebpf.Map `ebpf:"peer_exports_slot"`
-	PeerScopes        *ebpf.Map `ebpf:"peer_scopes"`
-	PodLinks          *ebpf.Map `ebpf:"pod_links"`
-	PolicyCache       *ebpf.Map `ebpf:"policy_cache"`
-	PolicyClasses     *ebpf.Map `ebpf:"policy_classes"`
-	PolicyConns       *ebpf.Map `ebpf:"policy_conns"`
-	PolicyDenials     *ebpf.Map `ebpf:"policy_denials"`
-	PolicyDetoursSlot *ebpf.Map `ebpf:"policy_detours_slot"`
-	PolicyEpoch       *ebpf.Map `ebpf:"policy_epoch"`
-	PolicyNamedSlot   *ebpf.Map `ebpf:"policy_named_slot"`
-	PolicyNodes       *ebpf.Map `ebpf:"policy_nodes"`
-	PolicyPeers       *ebpf.Map `ebpf:"policy_peers"`
-	PolicyPodCidrs    *ebpf.Map `ebpf:"policy_pod_cidrs"`
-	PolicyPrograms    *ebpf.Map `ebpf:"policy_programs"`
-	PolicyRanges      *ebpf.Map `ebpf:"policy_ranges"`
-	PolicyRules       *ebpf.Map `ebpf:"policy_rules"`
-	PolicySockets     *ebpf.Map `ebpf:"policy_sockets"`
-	PolicySubjects    *ebpf.Map `ebpf:"policy_subjects"`
-	PolicyWork        *ebpf.Map `ebpf:"policy_work"`
-	Scratch           *ebpf.Map `ebpf:"scratch"`
-	SentPackets       *ebpf.Map `ebpf:"sent_packets"`
-	Services          *ebpf.Map `ebpf:"services"`
-	SessionsSlot      *ebpf.Map `ebpf:"sessions_slot"`
-	Sightings         *ebpf.Map `ebpf:"sightings"`
-	Slots             *ebpf.Map `ebpf:"slots"`
-	SocketBackends    *ebpf.Map `ebpf:"socket_backends"`
-	Sources           *ebpf.Map `ebpf:"sources"`
-	Splits            *ebpf.Map `ebpf:"splits"`
-	TcpPeers          *ebpf.Map `ebpf:"tcp_peers"`
-	Translations      *ebpf.Map `ebpf:"translations"`
-	UdpPeers          *ebpf.Map `ebpf:"udp_peers"`
-	UdpShares         *ebpf.Map `ebpf:"udp_shares"`
-	UnderlayFragments *ebpf.Map `ebpf:"underlay_fragments"`
+	Addresses            *ebpf.Map `ebpf:"addresses"`
+	AliasRanges          *ebpf.Map `ebpf:"alias_ranges"`
+	Aliases              *ebpf.Map `ebpf:"aliases"`
+	Attempts             *ebpf.Map `ebpf:"attempts"`
+	AuthRoles            *ebpf.Map `ebpf:"auth_roles"`
+	BackendsSlot         *ebpf.Map `ebpf:"backends_slot"`
+	BalancerProgram      *ebpf.Map `ebpf:"balancer_program"`
+	ClusterSlotsSlot     *ebpf.Map `ebpf:"cluster_slots_slot"`
+	ConnHolders          *ebpf.Map `ebpf:"conn_holders"`
+	ConnLedgers          *ebpf.Map `ebpf:"conn_ledgers"`
+	ConnMoreDetour       *ebpf.Map `ebpf:"conn_more_detour"`
+	ConnMoreNat          *ebpf.Map `ebpf:"conn_more_nat"`
+	ConnMorePolicy       *ebpf.Map `ebpf:"conn_more_policy"`
+	ConnRejections       *ebpf.Map `ebpf:"conn_rejections"`
+	ConnSettings         *ebpf.Map `ebpf:"conn_settings"`
+	Drops                *ebpf.Map `ebpf:"drops"`
+	DualPeersSlot        *ebpf.Map `ebpf:"dual_peers_slot"`
+	EchoAnswers          *ebpf.Map `ebpf:"echo_answers"`
+	Endpoints            *ebpf.Map `ebpf:"endpoints"`
+	FlowCounters         *ebpf.Map `ebpf:"flow_counters"`
+	FlowDatagrams        *ebpf.Map `ebpf:"flow_datagrams"`
+	FlowEvents           *ebpf.Map `ebpf:"flow_events"`
+	FlowLimits           *ebpf.Map `ebpf:"flow_limits"`
+	FlowTable            *ebpf.Map `ebpf:"flow_table"`
+	Flows                *ebpf.Map `ebpf:"flows"`
+	FormerIdentities     *ebpf.Map `ebpf:"former_identities"`
+	Fragmented           *ebpf.Map `ebpf:"fragmented"`
+	Frontends            *ebpf.Map `ebpf:"frontends"`
+	GatewayIpsSlot       *ebpf.Map `ebpf:"gateway_ips_slot"`
+	GatewayListeners     *ebpf.Map `ebpf:"gateway_listeners"`
+	GatewayPortsSlot     *ebpf.Map `ebpf:"gateway_ports_slot"`
+	HandoverStage        *ebpf.Map `ebpf:"handover_stage"`
+	HiddenSockets        *ebpf.Map `ebpf:"hidden_sockets"`
+	Intercepts           *ebpf.Map `ebpf:"intercepts"`
+	L7AddressesSlot      *ebpf.Map `ebpf:"l7_addresses_slot"`
+	L7Listeners          *ebpf.Map `ebpf:"l7_listeners"`
+	L7TargetsSlot        *ebpf.Map `ebpf:"l7_targets_slot"`
+	Learned              *ebpf.Map `ebpf:"learned"`
+	MaglevSlot           *ebpf.Map `ebpf:"maglev_slot"`
+	MoverProgram         *ebpf.Map `ebpf:"mover_program"`
+	NatSlot              *ebpf.Map `ebpf:"nat_slot"`
+	Nodes                *ebpf.Map `ebpf:"nodes"`
+	OpenPorts            *ebpf.Map `ebpf:"open_ports"`
+	Origins              *ebpf.Map `ebpf:"origins"`
+	OutsideFrontendsSlot *ebpf.Map `ebpf:"outside_frontends_slot"`
+	OwnAddresses         *ebpf.Map `ebpf:"own_addresses"`
+	PeerExportsSlot      *ebpf.Map `ebpf:"peer_exports_slot"`
+	PeerScopes           *ebpf.Map `ebpf:"peer_scopes"`
+	PodLinks             *ebpf.Map `ebpf:"pod_links"`
+	PolicyCache          *ebpf.Map `ebpf:"policy_cache"`
+	PolicyClasses        *ebpf.Map `ebpf:"policy_classes"`
+	PolicyConnsSlot      *ebpf.Map `ebpf:"policy_conns_slot"`
+	PolicyDenials        *ebpf.Map `ebpf:"policy_denials"`
+	PolicyDetoursSlot    *ebpf.Map `ebpf:"policy_detours_slot"`
+	PolicyEpoch          *ebpf.Map `ebpf:"policy_epoch"`
+	PolicyNamedSlot      *ebpf.Map `ebpf:"policy_named_slot"`
+	PolicyNodes          *ebpf.Map `ebpf:"policy_nodes"`
+	PolicyPeers          *ebpf.Map `ebpf:"policy_peers"`
+	PolicyPodCidrs       *ebpf.Map `ebpf:"policy_pod_cidrs"`
+	PolicyPrograms       *ebpf.Map `ebpf:"policy_programs"`
+	PolicyRanges         *ebpf.Map `ebpf:"policy_ranges"`
+	PolicyRules          *ebpf.Map `ebpf:"policy_rules"`
+	PolicySockets        *ebpf.Map `ebpf:"policy_sockets"`
+	PolicySubjects       *ebpf.Map `ebpf:"policy_subjects"`
+	PolicyWork           *ebpf.Map `ebpf:"policy_work"`
+	Scratch              *ebpf.Map `ebpf:"scratch"`
+	SentPackets          *ebpf.Map `ebpf:"sent_packets"`
+	Services             *ebpf.Map `ebpf:"services"`
+	SessionsSlot         *ebpf.Map `ebpf:"sessions_slot"`
+	Sightings            *ebpf.Map `ebpf:"sightings"`
+	SlotsSlot            *ebpf.Map `ebpf:"slots_slot"`
+	SocketBackends       *ebpf.Map `ebpf:"socket_backends"`
+	Sources              *ebpf.Map `ebpf:"sources"`
+	SplitsSlot           *ebpf.Map `ebpf:"splits_slot"`
+	TcpPeers             *ebpf.Map `ebpf:"tcp_peers"`
+	Translations         *ebpf.Map `ebpf:"translations"`
+	UdpPeers             *ebpf.Map `ebpf:"udp_peers"`
+	UdpShares            *ebpf.Map `ebpf:"udp_shares"`
+	UnderlayFragments    *ebpf.Map `ebpf:"underlay_fragments"`
 }
 
 func (m *judgeMaps) Close() error {
@@ -507,7 +527,7 @@ func (m *judgeMaps) Close() error {
 		m.Aliases,
 		m.Attempts,
 		m.AuthRoles,
-		m.Backends,
+		m.BackendsSlot,
 		m.BalancerProgram,
 		m.ClusterSlotsSlot,
 		m.ConnHolders,
@@ -530,30 +550,30 @@ func (m *judgeMaps) Close() error {
 		m.FormerIdentities,
 		m.Fragmented,
 		m.Frontends,
-		m.GatewayIps,
+		m.GatewayIpsSlot,
 		m.GatewayListeners,
 		m.GatewayPortsSlot,
 		m.HandoverStage,
 		m.HiddenSockets,
 		m.Intercepts,
-		m.L7Addresses,
+		m.L7AddressesSlot,
 		m.L7Listeners,
-		m.L7Targets,
+		m.L7TargetsSlot,
 		m.Learned,
-		m.Maglev,
+		m.MaglevSlot,
 		m.MoverProgram,
-		m.Nat,
+		m.NatSlot,
 		m.Nodes,
 		m.OpenPorts,
 		m.Origins,
-		m.OutsideFrontends,
+		m.OutsideFrontendsSlot,
 		m.OwnAddresses,
 		m.PeerExportsSlot,
 		m.PeerScopes,
 		m.PodLinks,
 		m.PolicyCache,
 		m.PolicyClasses,
-		m.PolicyConns,
+		m.PolicyConnsSlot,
 		m.PolicyDenials,
 		m.PolicyDetoursSlot,
 		m.PolicyEpoch,
@@ -572,10 +592,10 @@ func (m *judgeMaps) Close() error {
 		m.Services,
 		m.SessionsSlot,
 		m.Sightings,
-		m.Slots,
+		m.SlotsSlot,
 		m.SocketBackends,
 		m.Sources,
-		m.Splits,
+		m.SplitsSlot,
 		m.TcpPeers,
 		m.Translations,
 		m.UdpPeers,
@@ -588,31 +608,41 @@ func (m *judgeMaps) Close() error {
 //
 // It can be passed to loadJudgeObjects or ebpf.CollectionSpec.LoadAndAssign.
 type judgeVariables struct {
-	BesideCilium       *ebpf.Variable `ebpf:"beside_cilium"`
-	ChainedCluster     *ebpf.Variable `ebpf:"chained_cluster"`
-	ClusterSlotsTypes  *ebpf.Variable `ebpf:"cluster_slots_types"`
-	ConnNumbers        *ebpf.Variable `ebpf:"conn_numbers"`
-	DualPeersTypes     *ebpf.Variable `ebpf:"dual_peers_types"`
-	FlowsEnabled       *ebpf.Variable `ebpf:"flows_enabled"`
-	GatewayPortsTypes  *ebpf.Variable `ebpf:"gateway_ports_types"`
-	GatewayUid         *ebpf.Variable `ebpf:"gateway_uid"`
-	Handover           *ebpf.Variable `ebpf:"handover"`
-	JoinedHost         *ebpf.Variable `ebpf:"joined_host"`
-	LazyIndex          *ebpf.Variable `ebpf:"lazy_index"`
-	NodeAddress        *ebpf.Variable `ebpf:"node_address"`
-	NodeNamespace      *ebpf.Variable `ebpf:"node_namespace"`
-	NodeOther          *ebpf.Variable `ebpf:"node_other"`
-	NumberedCluster    *ebpf.Variable `ebpf:"numbered_cluster"`
-	OwnCluster         *ebpf.Variable `ebpf:"own_cluster"`
-	PeerExportsTypes   *ebpf.Variable `ebpf:"peer_exports_types"`
-	PodSideAddress     *ebpf.Variable `ebpf:"pod_side_address"`
-	PodSideOther       *ebpf.Variable `ebpf:"pod_side_other"`
-	PolicyDetoursTypes *ebpf.Variable `ebpf:"policy_detours_types"`
-	PolicyNamedTypes   *ebpf.Variable `ebpf:"policy_named_types"`
-	ScratchKeys        *ebpf.Variable `ebpf:"scratch_keys"`
-	SessionsTypes      *ebpf.Variable `ebpf:"sessions_types"`
-	TunnelIfindex      *ebpf.Variable `ebpf:"tunnel_ifindex"`
-	VxlanPort          *ebpf.Variable `ebpf:"vxlan_port"`
+	BackendsTypes         *ebpf.Variable `ebpf:"backends_types"`
+	BesideCilium          *ebpf.Variable `ebpf:"beside_cilium"`
+	ChainedCluster        *ebpf.Variable `ebpf:"chained_cluster"`
+	ClusterSlotsTypes     *ebpf.Variable `ebpf:"cluster_slots_types"`
+	ConnNumbers           *ebpf.Variable `ebpf:"conn_numbers"`
+	DualPeersTypes        *ebpf.Variable `ebpf:"dual_peers_types"`
+	FlowsEnabled          *ebpf.Variable `ebpf:"flows_enabled"`
+	GatewayIpsTypes       *ebpf.Variable `ebpf:"gateway_ips_types"`
+	GatewayPortsTypes     *ebpf.Variable `ebpf:"gateway_ports_types"`
+	GatewayUid            *ebpf.Variable `ebpf:"gateway_uid"`
+	Handover              *ebpf.Variable `ebpf:"handover"`
+	JoinedHost            *ebpf.Variable `ebpf:"joined_host"`
+	L7AddressesTypes      *ebpf.Variable `ebpf:"l7_addresses_types"`
+	L7TargetsTypes        *ebpf.Variable `ebpf:"l7_targets_types"`
+	LazyIndex             *ebpf.Variable `ebpf:"lazy_index"`
+	MaglevTypes           *ebpf.Variable `ebpf:"maglev_types"`
+	NatTypes              *ebpf.Variable `ebpf:"nat_types"`
+	NodeAddress           *ebpf.Variable `ebpf:"node_address"`
+	NodeNamespace         *ebpf.Variable `ebpf:"node_namespace"`
+	NodeOther             *ebpf.Variable `ebpf:"node_other"`
+	NumberedCluster       *ebpf.Variable `ebpf:"numbered_cluster"`
+	OutsideFrontendsTypes *ebpf.Variable `ebpf:"outside_frontends_types"`
+	OwnCluster            *ebpf.Variable `ebpf:"own_cluster"`
+	PeerExportsTypes      *ebpf.Variable `ebpf:"peer_exports_types"`
+	PodSideAddress        *ebpf.Variable `ebpf:"pod_side_address"`
+	PodSideOther          *ebpf.Variable `ebpf:"pod_side_other"`
+	PolicyConnsTypes      *ebpf.Variable `ebpf:"policy_conns_types"`
+	PolicyDetoursTypes    *ebpf.Variable `ebpf:"policy_detours_types"`
+	PolicyNamedTypes      *ebpf.Variable `ebpf:"policy_named_types"`
+	ScratchKeys           *ebpf.Variable `ebpf:"scratch_keys"`
+	SessionsTypes         *ebpf.Variable `ebpf:"sessions_types"`
+	SlotsTypes            *ebpf.Variable `ebpf:"slots_types"`
+	SplitsTypes           *ebpf.Variable `ebpf:"splits_types"`
+	TunnelIfindex         *ebpf.Variable `ebpf:"tunnel_ifindex"`
+	VxlanPort             *ebpf.Variable `ebpf:"vxlan_port"`
 }
 
 // judgePrograms contains all programs after they have been loaded into the kernel.

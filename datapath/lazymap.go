@@ -16,13 +16,23 @@ import (
 
 // The pins of the maps that are declared with LAZY_MAP; see bpf/lib/lazy_map.h.
 const (
-	sessionsMap     = "sessions"
-	exportsMap      = "peer_exports"
-	clusterSlotsMap = "cluster_slots"
-	gatewayPortsMap = "gateway_ports"
-	dualPeersMap    = "dual_peers"
-	namedMap        = "policy_named"
-	detoursMap      = "policy_detours"
+	sessionsMap         = "sessions"
+	exportsMap          = "peer_exports"
+	clusterSlotsMap     = "cluster_slots"
+	gatewayPortsMap     = "gateway_ports"
+	dualPeersMap        = "dual_peers"
+	namedMap            = "policy_named"
+	detoursMap          = "policy_detours"
+	policyConnsMap      = "policy_conns"
+	natMap              = "nat"
+	backendsMap         = "backends"
+	slotsMap            = "slots"
+	splitsMap           = "splits"
+	maglevMap           = "maglev"
+	outsideFrontendsMap = "outside_frontends"
+	gatewayIPsMap       = "gateway_ips"
+	l7AddressesMap      = "l7_addresses"
+	l7TargetsMap        = "l7_targets"
 
 	slotSuffix = "_slot"
 )
@@ -32,6 +42,8 @@ const (
 //
 // The pin is authoritative and the slot follows it, because a process may die
 // between the two writes, and resizing replaces only the pin.
+//
+// One of the sizedMaps also starts small, and grows; see lazygrowth.go.
 type lazyMap struct {
 	pinDir, name string
 	spec         func() (*ebpf.MapSpec, error)
@@ -39,6 +51,9 @@ type lazyMap struct {
 	m      atomic.Pointer[ebpf.Map]
 	mu     sync.Mutex // serializes create
 	linked bool       // the slot is known to hold m
+
+	// watched is the pin that m was opened from, if another process may replace it.
+	watched *atomic.Pointer[fs.FileInfo]
 }
 
 // addLazySpecs adds an object's lazy maps to its spec, for use with
@@ -78,6 +93,9 @@ func (l *lazyMap) path() string { return filepath.Join(l.pinDir, l.name) }
 
 // open returns the map, or nil if no process has created it.
 func (l *lazyMap) open() (*ebpf.Map, error) {
+	if l.watched != nil {
+		l.forgetIfReplaced()
+	}
 	if m := l.m.Load(); m != nil {
 		return m, nil
 	}
@@ -105,6 +123,9 @@ func (l *lazyMap) adopt() error {
 	spec, err := l.spec()
 	if err != nil {
 		return err
+	}
+	if l.grows() {
+		spec = withCapacity(spec, m.MaxEntries())
 	}
 	if err := spec.Compatible(m); err != nil {
 		return errIncompatible(l.pinDir, fmt.Errorf("map %s: %w", l.name, err))
@@ -141,6 +162,10 @@ func (l *lazyMap) pinNew() (*ebpf.Map, error) {
 	spec, err := l.spec()
 	if err != nil {
 		return nil, err
+	}
+
+	if l.grows() {
+		spec = withCapacity(spec, min(initialCapacity, spec.MaxEntries))
 	}
 
 	m, err := ebpf.NewMap(spec)
@@ -223,6 +248,14 @@ func (l *lazyMap) Put(key, value any) error {
 	if err := l.create(); err != nil {
 		return err
 	}
+
+	err := l.m.Load().Put(key, value)
+	if !isFull(err) || l.m.Load().MaxEntries() >= l.MaxEntries() {
+		return err
+	}
+	if err := l.grow(); err != nil {
+		return fmt.Errorf("enlarge it; check the agent's memory limit: %w", err)
+	}
 	return l.m.Load().Put(key, value)
 }
 
@@ -236,8 +269,12 @@ func (l *lazyMap) BatchUpdate(keys, values any, opts *ebpf.BatchOptions) (int, e
 // Iterate requires that the map exists.
 func (l *lazyMap) Iterate() *ebpf.MapIterator { return l.m.Load().Iterate() }
 
-// MaxEntries returns 0 until the map exists.
+// MaxEntries returns the limit of a map that grows. For any other, it is 0 until the map exists.
 func (l *lazyMap) MaxEntries() uint32 {
+	if l.grows() {
+		spec, _ := l.spec() // Only those of policies can fail.
+		return spec.MaxEntries
+	}
 	if m, _ := l.open(); m != nil {
 		return m.MaxEntries()
 	}

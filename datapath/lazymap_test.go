@@ -1,6 +1,7 @@
 package datapath_test
 
 import (
+	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
@@ -10,6 +11,8 @@ import (
 	"github.com/cilium/ebpf"
 
 	"causeway/datapath"
+	"causeway/internal/l4"
+	"causeway/lb"
 	"causeway/policy"
 )
 
@@ -77,11 +80,63 @@ func TestMapsAreCreatedOnFirstUse(t *testing.T) {
 	}
 
 	n.openSticky(first, second)
-	want("with session affinity", "policy_detours", "policy_named", "sessions")
+	want("with session affinity", "policy_detours", "policy_named", "sessions", "backends", "slots")
 	// An agent may have died after it pinned the map, and before it filled the slot.
 	must(t, n.pinned(t, "sessions_slot").Delete(uint32(0)))
 	n.restart()
 	if by := client.answers(t, 40); len(by) != 1 {
 		t.Errorf("with an adopted session map, one client is served by %v", by)
+	}
+}
+
+func TestBackendMapsGrowUnderTraffic(t *testing.T) {
+	n := newMesh(t, options{}, 1).nodes[0]
+	client := n.addPod(300)
+	server := n.addPod(301).serve()
+	n.join()
+	n.openShop(lb.AffinityNone, server)
+	small := n.pinned(t, "backends").MaxEntries()
+	watcher, err := datapath.OpenMaps(n.config.PinDir)
+	must(t, err)
+	defer watcher.Close()
+	_, err = watcher.ListFrontends()
+	must(t, err)
+
+	backends := []netip.Addr{netip.MustParseAddr("10.200.0.1")}
+	for len(backends) < int(small) {
+		backends = append(backends, backends[len(backends)-1].Next())
+	}
+	filled := make(chan struct{})
+	go func() {
+		defer close(filled)
+		n.openService(81, nil, backends...)
+	}()
+	for filling := true; filling; {
+		select {
+		case <-filled:
+			filling = false
+		default:
+		}
+		if by := client.answers(t, 1); by[server.addr().String()] != 1 {
+			t.Fatalf("while the maps grow, the Service is served by %v", by)
+		}
+	}
+
+	grown := n.pinned(t, "backends").MaxEntries()
+	listed := 0
+	frontends, err := watcher.ListFrontends()
+	for _, f := range frontends {
+		listed += len(f.Backends)
+	}
+	if grown <= small || listed != 2*(len(backends)+1) {
+		t.Errorf("the map grew from %d to %d entries, and another process finds %d backends: %v", small, grown, listed, err)
+	}
+
+	// The programs must use the copy, also after a restart.
+	n.restart()
+	must(t, n.dp.Targets().Delete(t.Context(), n.shopTarget(server, l4.TCP)))
+	if conn, err := client.ns.dial(t, "tcp", n.shop()); err == nil {
+		conn.Close()
+		t.Error("the Service still uses a deleted backend")
 	}
 }

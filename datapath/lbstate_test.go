@@ -48,11 +48,17 @@ func newTestMaps(t testing.TB, sizes map[string]uint32) *Maps {
 	}
 	m := newMaps(&all)
 	t.Cleanup(func() { m.Close() })
-	clusterSlots, err := ebpf.NewMap(spec.Maps[clusterSlotsMap]) // Lazy maps need pins.
-	if err != nil {
-		t.Fatal(err)
-	}
-	m.clusterSlots.m, m.close = clusterSlots, append(m.close, clusterSlots)
+	m.bindLazy(func(name string) kernelMap { // Lazy maps need pins.
+		if name == natMap {
+			return nil
+		}
+		plain, err := ebpf.NewMap(spec.Maps[name])
+		if err != nil {
+			t.Fatal(err)
+		}
+		m.close = append(m.close, plain)
+		return plain
+	})
 	return m
 }
 

@@ -14,6 +14,7 @@ import (
 // so that [Remove] interrupts nothing. Each step can be repeated.
 type Departure struct {
 	maps   map[string]*ebpf.Map
+	lazy   lazyMaps
 	cgroup string
 	pinDir string
 	// own is the cluster's ID, or 0 on a node without pods.
@@ -25,10 +26,13 @@ const settingsPin = connDir + "/" + bpfMapConnSettings
 // OpenDeparture opens the maps in pinDir. The error is fs.ErrNotExist if there are
 // none. cgroup is that of [Config].
 func OpenDeparture(pinDir, cgroup string) (_ *Departure, err error) {
-	d := &Departure{maps: map[string]*ebpf.Map{}, cgroup: cgroup, pinDir: pinDir}
+	d := &Departure{maps: map[string]*ebpf.Map{}, lazy: lazyMaps{}, cgroup: cgroup, pinDir: pinDir}
+	for _, name := range []string{outsideFrontendsMap, l7AddressesMap, natMap} {
+		d.lazy[name] = watchLazyMap(pinDir, name)
+	}
 	for _, name := range []string{
-		bpfMapFrontends, bpfMapOutsideFrontends, bpfMapServices, bpfMapL7Addresses, bpfMapAddresses,
-		bpfMapEndpoints, bpfMapTcpPeers, bpfMapUdpPeers, bpfMapTranslations, bpfMapNat, settingsPin,
+		bpfMapFrontends, bpfMapServices, bpfMapAddresses,
+		bpfMapEndpoints, bpfMapTcpPeers, bpfMapUdpPeers, bpfMapTranslations, settingsPin,
 	} {
 		path := filepath.Join(pinDir, name)
 		if _, err = os.Stat(path); err == nil {
@@ -53,6 +57,9 @@ func OpenDeparture(pinDir, cgroup string) (_ *Departure, err error) {
 }
 
 func tableOf[K, V comparable](d *Departure, name string) *table[K, V] {
+	if l := d.lazy[name]; l != nil {
+		return &table[K, V]{m: l}
+	}
 	return &table[K, V]{m: d.maps[name]}
 }
 
@@ -61,12 +68,13 @@ func (d *Departure) Close() {
 	for _, m := range d.maps {
 		m.Close()
 	}
+	_ = d.lazy.each((*lazyMap).Close)
 }
 
 // CarriesTraffic reports whether the cluster has a peer or an L7 Service. Even a
 // node without clients then forwards for the other nodes' proxies.
 func (d *Departure) CarriesTraffic() (_ bool, err error) {
-	for range tableOf[bpfL7AddressKey, uint8](d, bpfMapL7Addresses).all(&err) {
+	for range tableOf[bpfL7AddressKey, uint8](d, l7AddressesMap).all(&err) {
 		return true, nil
 	}
 	for _, a := range tableOf[bpfAddressKey, bpfAddress](d, bpfMapAddresses).all(&err) {
@@ -113,14 +121,14 @@ func (d *Departure) PreferLocal() error {
 			f.SessionSeconds = 0 // A session would keep its remote backend.
 		}
 	}
-	return errors.Join(d.rewrite(bpfMapFrontends, local), d.rewrite(bpfMapOutsideFrontends, local))
+	return errors.Join(d.rewrite(bpfMapFrontends, local), d.rewrite(outsideFrontendsMap, local))
 }
 
 // YieldToKubeProxy leaves new connections to kube-proxy, whose backends are current.
 // The exceptions are pods under an egress policy, and the addresses of L7 Services,
 // which bypass kube-proxy for as long as the proxy has connections at them.
 func (d *Departure) YieldToKubeProxy() error {
-	proxied := tableOf[bpfL7AddressKey, uint8](d, bpfMapL7Addresses)
+	proxied := tableOf[bpfL7AddressKey, uint8](d, l7AddressesMap)
 	return d.rewrite(bpfMapFrontends, func(key bpfFrontendKey, f *bpfFrontend, _ bpfService) {
 		_, bypasses, err := proxied.get(bpfL7AddressKey{Address: key.Address, Cluster: addressSpace})
 		if err == nil && !bypasses && f.Owner == d.own {
@@ -180,7 +188,7 @@ func (d *Departure) ResetAll() error { return d.reset(func(*tcpSocket) bool { re
 func (d *Departure) reset(spare func(*tcpSocket) bool) error {
 	view := &Datapath{Maps: &Maps{tcpPeers: d.maps[bpfMapTcpPeers]}, cgroup: d.cgroup}
 	view.translations.m = d.maps[bpfMapTranslations]
-	view.nat.first.m = d.maps[bpfMapNat]
+	view.nat.first.m = d.lazy[natMap]
 	view.nat.dir = filepath.Join(d.pinDir, connDir)
 	view.nat.extensions = bpfMapConnMoreNat
 

@@ -92,7 +92,7 @@ func enlarge(m **ebpf.Map, pinDir, name string, cpus int) error {
 			ValueSize: small.ValueSize(), MaxEntries: size,
 		})
 		if err == nil {
-			_, _ = copyMap(large, small) // It can fail under churn, and forwarding needs no entry.
+			_ = copyMap(large, small) // It can fail under churn, and forwarding needs no entry.
 			err = large.Pin(path)
 		}
 	}

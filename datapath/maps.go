@@ -84,10 +84,8 @@ func OpenMaps(pinDir string) (*Maps, error) {
 	opts := &ebpf.LoadPinOptions{ReadOnly: true}
 	for name, m := range map[string]**ebpf.Map{
 		bpfMapAddresses: &all.Addresses, bpfMapEndpoints: &all.Endpoints, bpfMapNodes: &all.Nodes,
-		bpfMapFrontends: &all.Frontends, bpfMapServices: &all.Services, bpfMapSlots: &all.Slots,
-		bpfMapBackends: &all.Backends, bpfMapDrops: &all.Drops,
-		bpfMapOutsideFrontends: &all.OutsideFrontends,
-		bpfMapSources:          &all.Sources,
+		bpfMapFrontends: &all.Frontends, bpfMapServices: &all.Services, bpfMapDrops: &all.Drops,
+		bpfMapSources: &all.Sources,
 	} {
 		var err error
 		if *m, err = ebpf.LoadPinnedMap(filepath.Join(pinDir, name), opts); err != nil {
@@ -100,22 +98,27 @@ func OpenMaps(pinDir string) (*Maps, error) {
 			return nil, fmt.Errorf("opening map %s in %s: %w", name, pinDir, err)
 		}
 	}
-	return newMaps(&all), nil
+
+	m := newMaps(&all)
+	m.lazy = lazyMaps{}
+	m.bindLazy(func(name string) kernelMap {
+		m.lazy[name] = watchLazyMap(pinDir, name)
+		return m.lazy[name]
+	})
+	return m, nil
 }
 
 func newMaps(all *bpfMaps) *Maps {
 	m := &Maps{drops: all.Drops, l7Listeners: all.L7Listeners}
-	m.l7Addresses.m, m.l7Targets.m = all.L7Addresses, all.L7Targets
 	m.redirectsUsed.bind(bpfSettingSETTING_REDIRECTS_USED, all.ConnSettings)
 	m.sidecars.m, m.podLinks.m = all.Sidecars, all.PodLinks
 	m.gatewayListeners = all.GatewayListeners
 	m.gatewayUsed.bind(bpfSettingSETTING_GATEWAY_USED, all.ConnSettings)
-	m.gatewayIPs.m = all.GatewayIps
 	m.announced.m = all.GatewayAnnounced
 	m.activity.m = all.NodeActivity
 	m.compact.m, m.settings.m = all.CompactPeers, all.ConnSettings
 	m.udpPeers, m.udpShares.m, m.losses = all.UdpPeers, all.UdpShares, all.MapLosses
-	m.tcpPeers, m.translations.m, m.nat.first.m = all.TcpPeers, all.Translations, all.Nat
+	m.tcpPeers, m.translations.m = all.TcpPeers, all.Translations
 	m.attempts.m = all.Attempts
 	m.ranges.m = all.AliasRanges
 	m.learned.m = all.Learned
@@ -123,27 +126,25 @@ func newMaps(all *bpfMaps) *Maps {
 	m.leases.m = all.AddressLeases
 	m.former.m = all.FormerIdentities
 	m.flows.m, m.sightings.m, m.aliases.m = all.Flows, all.Sightings, all.Aliases
-	m.outsideFrontends.m = all.OutsideFrontends
 	m.outsideUsed.bind(bpfSettingSETTING_OUTSIDE_USED, all.ConnSettings)
 	m.sources.m = all.Sources
 	m.ownAddresses.m = all.OwnAddresses
 	m.hostGuard = all.HostGuard
 	m.addresses.m, m.endpoints.m, m.nodes.m = all.Addresses, all.Endpoints, all.Nodes
-	m.frontends.m, m.services.m, m.slots.m, m.backends.m = all.Frontends, all.Services, all.Slots, all.Backends
-	m.splits.m, m.maglev.m = all.Splits, all.Maglev
+	m.frontends.m, m.services.m = all.Frontends, all.Services
 	m.moveCounts.m = all.MoveCounts
-	m.close = []*ebpf.Map{all.Addresses, all.Endpoints, all.Nodes, all.Frontends, all.Services, all.Slots,
+	m.close = []*ebpf.Map{all.Addresses, all.Endpoints, all.Nodes, all.Frontends, all.Services, all.SlotsSlot,
 		all.NativePaths, all.NativeSources, all.NativeMessages, all.UnderlayFragments, all.CompactPeers, all.Origins,
-		all.Backends, all.Drops, all.Flows, all.Layout, all.Translations, all.UdpPeers, all.SessionsSlot, all.EchoAnswers,
-		all.L7Addresses, all.L7Listeners, all.OutsideFrontends, all.Sources, all.Nat,
+		all.BackendsSlot, all.Drops, all.Flows, all.Layout, all.Translations, all.UdpPeers, all.SessionsSlot, all.EchoAnswers,
+		all.L7AddressesSlot, all.L7Listeners, all.OutsideFrontendsSlot, all.Sources, all.NatSlot,
 		all.OwnAddresses, all.Aliases, all.NodeActivity, all.SentPackets, all.ParkedPackets,
-		all.TcpPeers, all.Sightings, all.PolicyPrograms, all.GatewayListeners, all.GatewayIps,
+		all.TcpPeers, all.Sightings, all.PolicyPrograms, all.GatewayListeners, all.GatewayIpsSlot,
 		all.GatewayPortsSlot, all.PolicySockets, all.GatewayAnnounced,
 		all.UdpSockets, all.UdpLater, all.UdpDirect, all.UdpShares, all.PodLinks, all.MapLosses,
 		all.FlowTable, all.FlowEvents, all.FlowCounters, all.FlowLimits, all.FlowDatagrams,
 		all.AliasRanges, all.Learned, all.LearnedCounts, all.AddressLeases, all.FormerIdentities, all.DualPeersSlot,
 		all.SocketBackends,
-		all.Splits, all.ClusterSlotsSlot, all.Maglev, all.L7Targets, all.Sidecars, all.AuthRoles,
+		all.SplitsSlot, all.ClusterSlotsSlot, all.MaglevSlot, all.L7TargetsSlot, all.Sidecars, all.AuthRoles,
 		all.Intercepts, all.HostGuard, all.GuardContacts,
 		all.Attempts, all.MoverProgram, all.MoveCounts, all.LeftNeighbors,
 		all.BalancerProgram, all.PeerScopes, all.OpenPorts, all.PeerExportsSlot, all.HiddenSockets,
@@ -162,8 +163,19 @@ func (m *Maps) adoptLazy(pinDir string, spec *ebpf.CollectionSpec) error {
 			m.lazy[name] = newLazyMap(pinDir, inner)
 		}
 	}
-	m.clusterSlots.m, m.gatewayPorts.m = m.lazy[clusterSlotsMap], m.lazy[gatewayPortsMap]
+	m.bindLazy(func(name string) kernelMap { return m.lazy[name] })
 	return m.lazy.each((*lazyMap).adopt)
+}
+
+func (m *Maps) bindLazy(mapOf func(name string) kernelMap) {
+	for name, into := range map[string]*kernelMap{
+		backendsMap: &m.backends.m, slotsMap: &m.slots.m, splitsMap: &m.splits.m, clusterSlotsMap: &m.clusterSlots.m,
+		maglevMap: &m.maglev.m, outsideFrontendsMap: &m.outsideFrontends.m, natMap: &m.nat.first.m,
+		l7AddressesMap: &m.l7Addresses.m, l7TargetsMap: &m.l7Targets.m,
+		gatewayIPsMap: &m.gatewayIPs.m, gatewayPortsMap: &m.gatewayPorts.m,
+	} {
+		*into = mapOf(name)
+	}
 }
 
 // Close releases the file descriptors. The maps stay pinned.

@@ -31,9 +31,9 @@ type MapSizes struct {
 // entries that cannot be rebuilt, because resizing copies a live map.
 var sizedMaps = map[string]string{
 	bpfMapAddresses: "addresses",
-	bpfMapBackends:  "backends", bpfMapSlots: "backends", clusterSlotsMap: "backends",
-	bpfMapFrontends: "frontends", bpfMapOutsideFrontends: "frontends", bpfMapServices: "frontends",
-	bpfMapSplits: "frontends",
+	backendsMap:     "backends", slotsMap: "backends", clusterSlotsMap: "backends",
+	bpfMapFrontends: "frontends", outsideFrontendsMap: "frontends", bpfMapServices: "frontends",
+	splitsMap: "frontends",
 }
 
 func (s MapSizes) of(size string) int {
@@ -104,7 +104,8 @@ func resizeMaps(spec *ebpf.CollectionSpec, pinDir string, sizes MapSizes, log *s
 		if n := sizes.of(size); n > 0 {
 			want.MaxEntries = uint32(n)
 		}
-		if err := resizeMap(want, filepath.Join(pinDir, name), log); err != nil {
+		grows := spec.Maps[name+slotSuffix] != nil
+		if err := resizeMap(want, filepath.Join(pinDir, name), grows, log); err != nil {
 			return fmt.Errorf("resize map %s to %d entries: %w", name, want.MaxEntries, err)
 		}
 	}
@@ -114,7 +115,9 @@ func resizeMaps(spec *ebpf.CollectionSpec, pinDir string, sizes MapSizes, log *s
 // resizeMap replaces a pinned map with a copy of the wanted size. The attached
 // programs keep using the original until they are replaced, and both maps have the
 // same entries until then. So traffic is unaffected, even if the agent dies.
-func resizeMap(want *ebpf.MapSpec, path string, log *slog.Logger) error {
+//
+// A map that grows by itself is replaced only if it is too large.
+func resizeMap(want *ebpf.MapSpec, path string, grows bool, log *slog.Logger) error {
 	old, err := ebpf.LoadPinnedMap(path, nil)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -123,56 +126,62 @@ func resizeMap(want *ebpf.MapSpec, path string, log *slog.Logger) error {
 		return err
 	}
 	defer old.Close()
-	spec := want.Copy()
-	spec.MaxEntries = old.MaxEntries()
-	if spec.MaxEntries == want.MaxEntries || spec.Compatible(old) != nil {
+	fits := old.MaxEntries() == want.MaxEntries || (grows && old.MaxEntries() < want.MaxEntries)
+	if fits || withCapacity(want, old.MaxEntries()).Compatible(old) != nil {
 		return nil // Loading reports a different layout.
 	}
 
-	spec.MaxEntries = want.MaxEntries
-	spec.Pinning = ebpf.PinNone
-	resized, err := ebpf.NewMap(spec)
-	if err != nil {
-		return err
-	}
-	defer resized.Close()
-	entries, err := copyMap(resized, old)
+	resized, err := replacePinned(old, withCapacity(want, want.MaxEntries), path)
 	if isFull(err) {
 		log.Warn("a BPF map has too many entries to shrink; it keeps its size until a later restart",
 			"map", want.Name, "size", old.MaxEntries(), "configured", want.MaxEntries)
 		want.MaxEntries = old.MaxEntries()
 		return nil
 	}
-
 	if err != nil {
 		return err
+	}
+
+	log.Info("resized a BPF map", "map", want.Name, "from", old.MaxEntries(), "to", want.MaxEntries)
+	return resized.Close()
+}
+
+// replacePinned pins a copy of a map in its place.
+func replacePinned(old *ebpf.Map, spec *ebpf.MapSpec, path string) (_ *ebpf.Map, err error) {
+	replacement, err := ebpf.NewMap(spec)
+	if err != nil {
+		return nil, err
+	}
+	defer func() {
+		if err != nil {
+			replacement.Close()
+		}
+	}()
+	if err := copyMap(replacement, old); err != nil {
+		return nil, err
 	}
 
 	// Renaming replaces the pin atomically. A bpffs name cannot contain a dot.
 	temporary := path + "_resized"
 	if err := os.Remove(temporary); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
+		return nil, err
 	}
-	if err := resized.Pin(temporary); err != nil {
-		return err
+	if err := replacement.Pin(temporary); err != nil {
+		return nil, err
 	}
-	if err := os.Rename(temporary, path); err != nil {
-		return err
-	}
-	log.Info("resized a BPF map", "map", want.Name, "from", old.MaxEntries(), "to", want.MaxEntries, "entries", entries)
-	return nil
+	return replacement, os.Rename(temporary, path)
 }
 
-func copyMap(to, from *ebpf.Map) (entries int, err error) {
+func copyMap(to, from *ebpf.Map) error {
 	key := make([]byte, from.KeySize())
 	value := make([]byte, from.ValueSize())
 	all := from.Iterate()
-	for ; all.Next(key, value); entries++ {
+	for all.Next(key, value) {
 		if err := to.Put(key, value); err != nil {
-			return entries, err
+			return err
 		}
 	}
-	return entries, all.Err()
+	return all.Err()
 }
 
 // adoptMapSizes makes an object file's spec match the maps that it will share.

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/vishvananda/netlink"
+
+	"causeway/internal/routedump"
 )
 
 // NextHop is the destination and source MAC of the frames to a node.
@@ -70,7 +72,7 @@ func (h *nextHops) refresh() error {
 		return fmt.Errorf("find the underlay interface: %w", err)
 	}
 
-	all, err := Dump(func() ([]netlink.Neigh, error) { return h.handle.NeighList(h.link, netlink.FAMILY_ALL) })
+	all, err := routedump.Retry(func() ([]netlink.Neigh, error) { return h.handle.NeighList(h.link, netlink.FAMILY_ALL) })
 	if err != nil {
 		return fmt.Errorf("list the neighbors of %s: %w", link.Attrs().Name, err)
 	}

@@ -11,6 +11,7 @@ import (
 
 	"causeway/datapath"
 	"causeway/internal/dev/testenv"
+	"causeway/internal/podend"
 
 	"github.com/vishvananda/netlink"
 )
@@ -25,8 +26,8 @@ func TestPodEnd(t *testing.T) {
 		NetNS: pod.path(), HostLink: "cw-pod", Interface: "net1.5", Address: netip.MustParseAddr("10.1.0.10"),
 		Address6: netip.MustParseAddr("fd00:10::a"), MTU: 1450,
 	}
-	look := func(path, name string) (end datapath.PodEnd, err error) {
-		host.do(t, func() { end, err = datapath.LookAtPodEnd(path, name) })
+	look := func(path, name string) (end podend.Interface, err error) {
+		host.do(t, func() { end, err = podend.Look(path, name) })
 		return end, err
 	}
 	if _, err := look(pod.path(), "net1.5"); !errors.Is(err, fs.ErrNotExist) {
@@ -39,7 +40,7 @@ func TestPodEnd(t *testing.T) {
 		must(t, err)
 	})
 	end, err := look(pod.path(), "net1.5")
-	want := datapath.PodEnd{
+	want := podend.Interface{
 		MAC: link.MAC, MTU: 1450, Up: true, Addresses: []netip.Addr{cfg.Address, cfg.Address6},
 		Gateways: []netip.Addr{datapath.PodGateway(cfg.Address), datapath.PodGateway(cfg.Address6)},
 	}
@@ -55,12 +56,12 @@ func TestPodEnd(t *testing.T) {
 
 	pod.do(t, func() { must(t, netlink.LinkAdd(&netlink.Bridge{LinkAttrs: attrs("theirs")})) })
 	host.do(t, func() {
-		if err := datapath.DeletePodEnd(pod.path(), "theirs"); err == nil {
+		if err := podend.Delete(pod.path(), "theirs"); err == nil {
 			t.Error("a bridge was deleted as a pod's interface")
 		}
-		must(t, datapath.DeletePodEnd(pod.path(), "net1.5"))
-		must(t, datapath.DeletePodEnd(pod.path(), "net1.5"))
-		must(t, datapath.DeletePodEnd("/nowhere", "net1.5"))
+		must(t, podend.Delete(pod.path(), "net1.5"))
+		must(t, podend.Delete(pod.path(), "net1.5"))
+		must(t, podend.Delete("/nowhere", "net1.5"))
 		if _, ok, err := datapath.PodLinkExists("cw-pod"); ok || err != nil {
 			t.Errorf("the node's end is still there (%v)", err)
 		}

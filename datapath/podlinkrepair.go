@@ -14,7 +14,7 @@ import (
 // the route to the pod, or have the wrong MTU or HostMAC. It skips missing
 // veths, whose pods have been deleted.
 func WrongPodLinks(links []PodLinkConfig) (wrong []int, err error) {
-	list, err := Dump(netlink.LinkList)
+	list, err := routedump.Retry(netlink.LinkList)
 	if err != nil {
 		return nil, fmt.Errorf("listing links: %w", err)
 	}
@@ -49,7 +49,7 @@ func WrongPodLinks(links []PodLinkConfig) (wrong []int, err error) {
 
 // podRoutes maps the destination of each host route to its interface index.
 func podRoutes() (map[netip.Addr]int, error) {
-	list, err := Dump(func() (hosts []routedump.Route, err error) {
+	list, err := routedump.Retry(func() (hosts []routedump.Route, err error) {
 		err = routedump.Main(func(r routedump.Route) {
 			if r.Dst.IsSingleIP() {
 				hosts = append(hosts, r)

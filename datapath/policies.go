@@ -212,10 +212,10 @@ func (p *Policies) Move(s Subject) error {
 	return errors.Join(p.expireVerdicts(), p.translateSockets(s), p.updateEnforcement(s))
 }
 
-// expireVerdicts empties the cache of bpf/lib/policy_cache.h, so that a new rule
-// set applies to the very next packet.
+// expireVerdicts empties the cache of bpf/lib/policy_cache.h, and the proxy's, so that a new
+// rule set applies to the very next packet.
 func (p *Policies) expireVerdicts() error {
-	epochs := table[uint32, uint64]{m: p.loader.maps[bpfMapPolicyEpoch]}
+	epochs := &p.View().epochs
 	epoch, _, err := epochs.get(0)
 	if err != nil {
 		return err
@@ -233,7 +233,7 @@ func (p *Policies) updateEnforcement(s Subject) error {
 
 func (p *Policies) removeSubject(link uint32) error {
 	delete(p.subjects, link)
-	return errors.Join(p.releaseSockets(link), p.View().subjects.del(link))
+	return errors.Join(p.releaseSockets(link), p.View().subjects.del(link), p.expireVerdicts())
 }
 
 const toPodPrefix = "to-pod-"

@@ -19,7 +19,7 @@ const (
 	policySweepMapConnMoreDetour    = "conn_more_detour"
 	policySweepMapConnMorePolicy    = "conn_more_policy"
 	policySweepMapPolicyClasses     = "policy_classes"
-	policySweepMapPolicyConns       = "policy_conns"
+	policySweepMapPolicyConnsSlot   = "policy_conns_slot"
 	policySweepMapPolicyDetoursSlot = "policy_detours_slot"
 	policySweepMapPolicyNamedSlot   = "policy_named_slot"
 	policySweepMapPolicyPeers       = "policy_peers"
@@ -84,7 +84,7 @@ type policySweepMapSpecs struct {
 	ConnMoreDetour    *ebpf.MapSpec `ebpf:"conn_more_detour"`
 	ConnMorePolicy    *ebpf.MapSpec `ebpf:"conn_more_policy"`
 	PolicyClasses     *ebpf.MapSpec `ebpf:"policy_classes"`
-	PolicyConns       *ebpf.MapSpec `ebpf:"policy_conns"`
+	PolicyConnsSlot   *ebpf.MapSpec `ebpf:"policy_conns_slot"`
 	PolicyDetoursSlot *ebpf.MapSpec `ebpf:"policy_detours_slot"`
 	PolicyNamedSlot   *ebpf.MapSpec `ebpf:"policy_named_slot"`
 	PolicyPeers       *ebpf.MapSpec `ebpf:"policy_peers"`
@@ -123,7 +123,7 @@ type policySweepMaps struct {
 	ConnMoreDetour    *ebpf.Map `ebpf:"conn_more_detour"`
 	ConnMorePolicy    *ebpf.Map `ebpf:"conn_more_policy"`
 	PolicyClasses     *ebpf.Map `ebpf:"policy_classes"`
-	PolicyConns       *ebpf.Map `ebpf:"policy_conns"`
+	PolicyConnsSlot   *ebpf.Map `ebpf:"policy_conns_slot"`
 	PolicyDetoursSlot *ebpf.Map `ebpf:"policy_detours_slot"`
 	PolicyNamedSlot   *ebpf.Map `ebpf:"policy_named_slot"`
 	PolicyPeers       *ebpf.Map `ebpf:"policy_peers"`
@@ -138,7 +138,7 @@ func (m *policySweepMaps) Close() error {
 		m.ConnMoreDetour,
 		m.ConnMorePolicy,
 		m.PolicyClasses,
-		m.PolicyConns,
+		m.PolicyConnsSlot,
 		m.PolicyDetoursSlot,
 		m.PolicyNamedSlot,
 		m.PolicyPeers,

@@ -39,6 +39,7 @@ type PolicyView struct {
 	denials       table[bpfSightingKey, bpfFlow]
 	answers       nameTable[answerKey, uint32]
 	counters      nameCounters
+	epochs        table[uint32, uint64]
 
 	pinDir  string
 	connDir *os.File
@@ -64,8 +65,9 @@ func OpenPolicyView(pinDir string) (*PolicyView, error) {
 		judgeMapPolicyClasses: &v.classes.m,
 		judgeMapPolicyPeers:   &v.peers.m, judgeMapPolicyRanges: &v.ranges.m,
 		judgeMapPolicyNamedSlot: new(kernelMap), judgeMapPolicyDetoursSlot: new(kernelMap),
-		judgeMapPolicyDenials: &v.denials.m, judgeMapPolicyConns: &v.conns.first.m,
+		judgeMapPolicyDenials: &v.denials.m, judgeMapPolicyConnsSlot: new(kernelMap),
 		judgeMapPolicyNodes: &v.nodeAddresses.m, judgeMapPolicyPodCidrs: &v.podCIDRs.m,
+		bpfMapPolicyEpoch: &v.epochs.m,
 	} {
 		m, err := loadPinnedTable(pinDir, name, nil)
 		if err != nil {
@@ -244,6 +246,12 @@ func masqueradedAs(
 		return pod, err
 	}
 	return other.Tunnel.addr(), nil
+}
+
+// Generation returns a number that changes after a pod's rule sets have.
+func (v *PolicyView) Generation() (uint64, error) {
+	epoch, _, err := v.epochs.get(0)
+	return epoch, err
 }
 
 // SetsOf returns only the rule sets of a pod's Standing, with a fifth of the lookups.

@@ -6,6 +6,8 @@ import (
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
+
+	"causeway/internal/routedump"
 )
 
 // errIngressQdisc means that a device can have no egress filters.
@@ -63,7 +65,7 @@ func replaceIngressQdisc(ifindex int) error {
 // qdiscKind returns the kind of a device's qdisc with a parent, or "" if it has none.
 func qdiscKind(ifindex int, parent uint32) (string, error) {
 	device := &netlink.Device{Index: ifindex}
-	qdiscs, err := Dump(func() ([]netlink.Qdisc, error) { return netlink.QdiscList(device) })
+	qdiscs, err := routedump.Retry(func() ([]netlink.Qdisc, error) { return netlink.QdiscList(device) })
 	if err != nil {
 		return "", fmt.Errorf("listing the qdiscs of device %d: %w", ifindex, err)
 	}

@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 
 	"github.com/vishvananda/netlink"
+
+	"causeway/internal/routedump"
 )
 
 // Remove detaches the BPF programs that a Datapath with this PinDir left in the
@@ -37,7 +39,7 @@ func Remove(pinDir string) error {
 // removeAllFilters removes our tc filters, which are used without tcx, from all
 // devices. It also removes any qdisc that this leaves empty.
 func removeAllFilters() error {
-	links, err := Dump(netlink.LinkList)
+	links, err := routedump.Retry(netlink.LinkList)
 	if err != nil {
 		return fmt.Errorf("listing links: %w", err)
 	}

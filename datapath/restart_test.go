@@ -33,7 +33,12 @@ func (n *node) restart() {
 // upgrade is a restart into a version with different programs.
 func (n *node) upgrade() {
 	n.mesh.t.Helper()
-	must(n.mesh.t, os.RemoveAll(filepath.Join(n.config.PinDir, "programs")))
+	objects, _ := filepath.Glob(filepath.Join(n.config.PinDir, "programs", "*"))
+	for _, dir := range objects {
+		if filepath.Base(dir) != "connections" {
+			must(n.mesh.t, os.RemoveAll(dir))
+		}
+	}
 	n.restart()
 }
 

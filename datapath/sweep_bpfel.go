@@ -68,39 +68,44 @@ const (
 //
 // Used for safe lookups in a Collection or CollectionSpec.
 const (
-	sweepMapAddresses        = "addresses"
-	sweepMapBackends         = "backends"
-	sweepMapConnHolders      = "conn_holders"
-	sweepMapConnLedgers      = "conn_ledgers"
-	sweepMapConnMoreMasq     = "conn_more_masq"
-	sweepMapConnMoreNat      = "conn_more_nat"
-	sweepMapConnRejections   = "conn_rejections"
-	sweepMapConnSettings     = "conn_settings"
-	sweepMapEndpoints        = "endpoints"
-	sweepMapFragmented       = "fragmented"
-	sweepMapFrontends        = "frontends"
-	sweepMapLearned          = "learned"
-	sweepMapMasqueradeIps    = "masquerade_ips"
-	sweepMapMasquerades      = "masquerades"
-	sweepMapNat              = "nat"
-	sweepMapOutsideFrontends = "outside_frontends"
-	sweepMapScratch          = "scratch"
-	sweepMapServices         = "services"
-	sweepMapSlots            = "slots"
-	sweepMapUnmasqueraded    = "unmasqueraded"
-	sweepProgSweepMasquerade = "sweep_masquerade"
-	sweepProgSweepNat        = "sweep_nat"
-	sweepVarChainedCluster   = "chained_cluster"
-	sweepVarConnNumbers      = "conn_numbers"
-	sweepVarMasquerading     = "masquerading"
-	sweepVarOwnCluster       = "own_cluster"
-	sweepVarPodSideAddress   = "pod_side_address"
-	sweepVarPodSideOther     = "pod_side_other"
-	sweepVarRequest          = "request"
-	sweepVarScratchKeys      = "scratch_keys"
-	sweepVarUnusedConnJob    = "unused_conn_job"
-	sweepVarUnusedConnTable  = "unused_conn_table"
-	sweepVarUnusedConnTally  = "unused_conn_tally"
+	sweepMapAddresses             = "addresses"
+	sweepMapBackendsSlot          = "backends_slot"
+	sweepMapConnHolders           = "conn_holders"
+	sweepMapConnLedgers           = "conn_ledgers"
+	sweepMapConnMoreMasq          = "conn_more_masq"
+	sweepMapConnMoreNat           = "conn_more_nat"
+	sweepMapConnRejections        = "conn_rejections"
+	sweepMapConnSettings          = "conn_settings"
+	sweepMapEndpoints             = "endpoints"
+	sweepMapFragmented            = "fragmented"
+	sweepMapFrontends             = "frontends"
+	sweepMapLearned               = "learned"
+	sweepMapMasqueradeIps         = "masquerade_ips"
+	sweepMapMasquerades           = "masquerades"
+	sweepMapNatSlot               = "nat_slot"
+	sweepMapOutsideFrontendsSlot  = "outside_frontends_slot"
+	sweepMapScratch               = "scratch"
+	sweepMapServices              = "services"
+	sweepMapSlotsSlot             = "slots_slot"
+	sweepMapUnmasqueraded         = "unmasqueraded"
+	sweepProgSweepMasquerade      = "sweep_masquerade"
+	sweepProgSweepNat             = "sweep_nat"
+	sweepVarBackendsTypes         = "backends_types"
+	sweepVarChainedCluster        = "chained_cluster"
+	sweepVarConnNumbers           = "conn_numbers"
+	sweepVarLazyIndex             = "lazy_index"
+	sweepVarMasquerading          = "masquerading"
+	sweepVarNatTypes              = "nat_types"
+	sweepVarOutsideFrontendsTypes = "outside_frontends_types"
+	sweepVarOwnCluster            = "own_cluster"
+	sweepVarPodSideAddress        = "pod_side_address"
+	sweepVarPodSideOther          = "pod_side_other"
+	sweepVarRequest               = "request"
+	sweepVarScratchKeys           = "scratch_keys"
+	sweepVarSlotsTypes            = "slots_types"
+	sweepVarUnusedConnJob         = "unused_conn_job"
+	sweepVarUnusedConnTable       = "unused_conn_table"
+	sweepVarUnusedConnTally       = "unused_conn_tally"
 )
 
 // loadSweep returns the embedded CollectionSpec for sweep.
@@ -153,43 +158,48 @@ type sweepProgramSpecs struct {
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type sweepMapSpecs struct {
-	Addresses        *ebpf.MapSpec `ebpf:"addresses"`
-	Backends         *ebpf.MapSpec `ebpf:"backends"`
-	ConnHolders      *ebpf.MapSpec `ebpf:"conn_holders"`
-	ConnLedgers      *ebpf.MapSpec `ebpf:"conn_ledgers"`
-	ConnMoreMasq     *ebpf.MapSpec `ebpf:"conn_more_masq"`
-	ConnMoreNat      *ebpf.MapSpec `ebpf:"conn_more_nat"`
-	ConnRejections   *ebpf.MapSpec `ebpf:"conn_rejections"`
-	ConnSettings     *ebpf.MapSpec `ebpf:"conn_settings"`
-	Endpoints        *ebpf.MapSpec `ebpf:"endpoints"`
-	Fragmented       *ebpf.MapSpec `ebpf:"fragmented"`
-	Frontends        *ebpf.MapSpec `ebpf:"frontends"`
-	Learned          *ebpf.MapSpec `ebpf:"learned"`
-	MasqueradeIps    *ebpf.MapSpec `ebpf:"masquerade_ips"`
-	Masquerades      *ebpf.MapSpec `ebpf:"masquerades"`
-	Nat              *ebpf.MapSpec `ebpf:"nat"`
-	OutsideFrontends *ebpf.MapSpec `ebpf:"outside_frontends"`
-	Scratch          *ebpf.MapSpec `ebpf:"scratch"`
-	Services         *ebpf.MapSpec `ebpf:"services"`
-	Slots            *ebpf.MapSpec `ebpf:"slots"`
-	Unmasqueraded    *ebpf.MapSpec `ebpf:"unmasqueraded"`
+	Addresses            *ebpf.MapSpec `ebpf:"addresses"`
+	BackendsSlot         *ebpf.MapSpec `ebpf:"backends_slot"`
+	ConnHolders          *ebpf.MapSpec `ebpf:"conn_holders"`
+	ConnLedgers          *ebpf.MapSpec `ebpf:"conn_ledgers"`
+	ConnMoreMasq         *ebpf.MapSpec `ebpf:"conn_more_masq"`
+	ConnMoreNat          *ebpf.MapSpec `ebpf:"conn_more_nat"`
+	ConnRejections       *ebpf.MapSpec `ebpf:"conn_rejections"`
+	ConnSettings         *ebpf.MapSpec `ebpf:"conn_settings"`
+	Endpoints            *ebpf.MapSpec `ebpf:"endpoints"`
+	Fragmented           *ebpf.MapSpec `ebpf:"fragmented"`
+	Frontends            *ebpf.MapSpec `ebpf:"frontends"`
+	Learned              *ebpf.MapSpec `ebpf:"learned"`
+	MasqueradeIps        *ebpf.MapSpec `ebpf:"masquerade_ips"`
+	Masquerades          *ebpf.MapSpec `ebpf:"masquerades"`
+	NatSlot              *ebpf.MapSpec `ebpf:"nat_slot"`
+	OutsideFrontendsSlot *ebpf.MapSpec `ebpf:"outside_frontends_slot"`
+	Scratch              *ebpf.MapSpec `ebpf:"scratch"`
+	Services             *ebpf.MapSpec `ebpf:"services"`
+	SlotsSlot            *ebpf.MapSpec `ebpf:"slots_slot"`
+	Unmasqueraded        *ebpf.MapSpec `ebpf:"unmasqueraded"`
 }
 
 // sweepVariableSpecs contains global variables before they are loaded into the kernel.
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type sweepVariableSpecs struct {
-	ChainedCluster  *ebpf.VariableSpec `ebpf:"chained_cluster"`
-	ConnNumbers     *ebpf.VariableSpec `ebpf:"conn_numbers"`
-	Masquerading    *ebpf.VariableSpec `ebpf:"masquerading"`
-	OwnCluster      *ebpf.VariableSpec `ebpf:"own_cluster"`
-	PodSideAddress  *ebpf.VariableSpec `ebpf:"pod_side_address"`
-	PodSideOther    *ebpf.VariableSpec `ebpf:"pod_side_other"`
-	Request         *ebpf.VariableSpec `ebpf:"request"`
-	ScratchKeys     *ebpf.VariableSpec `ebpf:"scratch_keys"`
-	UnusedConnJob   *ebpf.VariableSpec `ebpf:"unused_conn_job"`
-	UnusedConnTable *ebpf.VariableSpec `ebpf:"unused_conn_table"`
-	UnusedConnTally *ebpf.VariableSpec `ebpf:"unused_conn_tally"`
+	BackendsTypes         *ebpf.VariableSpec `ebpf:"backends_types"`
+	ChainedCluster        *ebpf.VariableSpec `ebpf:"chained_cluster"`
+	ConnNumbers           *ebpf.VariableSpec `ebpf:"conn_numbers"`
+	LazyIndex             *ebpf.VariableSpec `ebpf:"lazy_index"`
+	Masquerading          *ebpf.VariableSpec `ebpf:"masquerading"`
+	NatTypes              *ebpf.VariableSpec `ebpf:"nat_types"`
+	OutsideFrontendsTypes *ebpf.VariableSpec `ebpf:"outside_frontends_types"`
+	OwnCluster            *ebpf.VariableSpec `ebpf:"own_cluster"`
+	PodSideAddress        *ebpf.VariableSpec `ebpf:"pod_side_address"`
+	PodSideOther          *ebpf.VariableSpec `ebpf:"pod_side_other"`
+	Request               *ebpf.VariableSpec `ebpf:"request"`
+	ScratchKeys           *ebpf.VariableSpec `ebpf:"scratch_keys"`
+	SlotsTypes            *ebpf.VariableSpec `ebpf:"slots_types"`
+	UnusedConnJob         *ebpf.VariableSpec `ebpf:"unused_conn_job"`
+	UnusedConnTable       *ebpf.VariableSpec `ebpf:"unused_conn_table"`
+	UnusedConnTally       *ebpf.VariableSpec `ebpf:"unused_conn_tally"`
 }
 
 // sweepObjects contains all objects after they have been loaded into the kernel.
@@ -212,32 +222,32 @@ func (o *sweepObjects) Close() error {
 //
 // It can be passed to loadSweepObjects or ebpf.CollectionSpec.LoadAndAssign.
 type sweepMaps struct {
-	Addresses        *ebpf.Map `ebpf:"addresses"`
-	Backends         *ebpf.Map `ebpf:"backends"`
-	ConnHolders      *ebpf.Map `ebpf:"conn_holders"`
-	ConnLedgers      *ebpf.Map `ebpf:"conn_ledgers"`
-	ConnMoreMasq     *ebpf.Map `ebpf:"conn_more_masq"`
-	ConnMoreNat      *ebpf.Map `ebpf:"conn_more_nat"`
-	ConnRejections   *ebpf.Map `ebpf:"conn_rejections"`
-	ConnSettings     *ebpf.Map `ebpf:"conn_settings"`
-	Endpoints        *ebpf.Map `ebpf:"endpoints"`
-	Fragmented       *ebpf.Map `ebpf:"fragmented"`
-	Frontends        *ebpf.Map `ebpf:"frontends"`
-	Learned          *ebpf.Map `ebpf:"learned"`
-	MasqueradeIps    *ebpf.Map `ebpf:"masquerade_ips"`
-	Masquerades      *ebpf.Map `ebpf:"masquerades"`
-	Nat              *ebpf.Map `ebpf:"nat"`
-	OutsideFrontends *ebpf.Map `ebpf:"outside_frontends"`
-	Scratch          *ebpf.Map `ebpf:"scratch"`
-	Services         *ebpf.Map `ebpf:"services"`
-	Slots            *ebpf.Map `ebpf:"slots"`
-	Unmasqueraded    *ebpf.Map `ebpf:"unmasqueraded"`
+	Addresses            *ebpf.Map `ebpf:"addresses"`
+	BackendsSlot         *ebpf.Map `ebpf:"backends_slot"`
+	ConnHolders          *ebpf.Map `ebpf:"conn_holders"`
+	ConnLedgers          *ebpf.Map `ebpf:"conn_ledgers"`
+	ConnMoreMasq         *ebpf.Map `ebpf:"conn_more_masq"`
+	ConnMoreNat          *ebpf.Map `ebpf:"conn_more_nat"`
+	ConnRejections       *ebpf.Map `ebpf:"conn_rejections"`
+	ConnSettings         *ebpf.Map `ebpf:"conn_settings"`
+	Endpoints            *ebpf.Map `ebpf:"endpoints"`
+	Fragmented           *ebpf.Map `ebpf:"fragmented"`
+	Frontends            *ebpf.Map `ebpf:"frontends"`
+	Learned              *ebpf.Map `ebpf:"learned"`
+	MasqueradeIps        *ebpf.Map `ebpf:"masquerade_ips"`
+	Masquerades          *ebpf.Map `ebpf:"masquerades"`
+	NatSlot              *ebpf.Map `ebpf:"nat_slot"`
+	OutsideFrontendsSlot *ebpf.Map `ebpf:"outside_frontends_slot"`
+	Scratch              *ebpf.Map `ebpf:"scratch"`
+	Services             *ebpf.Map `ebpf:"services"`
+	SlotsSlot            *ebpf.Map `ebpf:"slots_slot"`
+	Unmasqueraded        *ebpf.Map `ebpf:"unmasqueraded"`
 }
 
 func (m *sweepMaps) Close() error {
 	return _SweepClose(
 		m.Addresses,
-		m.Backends,
+		m.BackendsSlot,
 		m.ConnHolders,
 		m.ConnLedgers,
 		m.ConnMoreMasq,
@@ -250,11 +260,11 @@ func (m *sweepMaps) Close() error {
 		m.Learned,
 		m.MasqueradeIps,
 		m.Masquerades,
-		m.Nat,
-		m.OutsideFrontends,
+		m.NatSlot,
+		m.OutsideFrontendsSlot,
 		m.Scratch,
 		m.Services,
-		m.Slots,
+		m.SlotsSlot,
 		m.Unmasqueraded,
 	)
 }
@@ -263,17 +273,22 @@ func (m *sweepMaps) Close() error {
 //
 // It can be passed to loadSweepObjects or ebpf.CollectionSpec.LoadAndAssign.
 type sweepVariables struct {
-	ChainedCluster  *ebpf.Variable `ebpf:"chained_cluster"`
-	ConnNumbers     *ebpf.Variable `ebpf:"conn_numbers"`
-	Masquerading    *ebpf.Variable `ebpf:"masquerading"`
-	OwnCluster      *ebpf.Variable `ebpf:"own_cluster"`
-	PodSideAddress  *ebpf.Variable `ebpf:"pod_side_address"`
-	PodSideOther    *ebpf.Variable `ebpf:"pod_side_other"`
-	Request         *ebpf.Variable `ebpf:"request"`
-	ScratchKeys     *ebpf.Variable `ebpf:"scratch_keys"`
-	UnusedConnJob   *ebpf.Variable `ebpf:"unused_conn_job"`
-	UnusedConnTable *ebpf.Variable `ebpf:"unused_conn_table"`
-	UnusedConnTally *ebpf.Variable `ebpf:"unused_conn_tally"`
+	BackendsTypes         *ebpf.Variable `ebpf:"backends_types"`
+	ChainedCluster        *ebpf.Variable `ebpf:"chained_cluster"`
+	ConnNumbers           *ebpf.Variable `ebpf:"conn_numbers"`
+	LazyIndex             *ebpf.Variable `ebpf:"lazy_index"`
+	Masquerading          *ebpf.Variable `ebpf:"masquerading"`
+	NatTypes              *ebpf.Variable `ebpf:"nat_types"`
+	OutsideFrontendsTypes *ebpf.Variable `ebpf:"outside_frontends_types"`
+	OwnCluster            *ebpf.Variable `ebpf:"own_cluster"`
+	PodSideAddress        *ebpf.Variable `ebpf:"pod_side_address"`
+	PodSideOther          *ebpf.Variable `ebpf:"pod_side_other"`
+	Request               *ebpf.Variable `ebpf:"request"`
+	ScratchKeys           *ebpf.Variable `ebpf:"scratch_keys"`
+	SlotsTypes            *ebpf.Variable `ebpf:"slots_types"`
+	UnusedConnJob         *ebpf.Variable `ebpf:"unused_conn_job"`
+	UnusedConnTable       *ebpf.Variable `ebpf:"unused_conn_table"`
+	UnusedConnTally       *ebpf.Variable `ebpf:"unused_conn_tally"`
 }
 
 // sweepPrograms contains all programs after they have been loaded into the kernel.

@@ -24,54 +24,60 @@ type trackerFlowSweep struct {
 //
 // Used for safe lookups in a Collection or CollectionSpec.
 const (
-	trackerMapAddresses         = "addresses"
-	trackerMapAttempts          = "attempts"
-	trackerMapBackends          = "backends"
-	trackerMapConnMoreNat       = "conn_more_nat"
-	trackerMapConnSettings      = "conn_settings"
-	trackerMapDrops             = "drops"
-	trackerMapEchoAnswers       = "echo_answers"
-	trackerMapEndpoints         = "endpoints"
-	trackerMapFlowCounters      = "flow_counters"
-	trackerMapFlowDatagrams     = "flow_datagrams"
-	trackerMapFlowEvents        = "flow_events"
-	trackerMapFlowLimits        = "flow_limits"
-	trackerMapFlowTable         = "flow_table"
-	trackerMapFrontends         = "frontends"
-	trackerMapGatewayIps        = "gateway_ips"
-	trackerMapGatewayListeners  = "gateway_listeners"
-	trackerMapGatewayPortsSlot  = "gateway_ports_slot"
-	trackerMapL7Addresses       = "l7_addresses"
-	trackerMapL7Listeners       = "l7_listeners"
-	trackerMapLearned           = "learned"
-	trackerMapMoverProgram      = "mover_program"
-	trackerMapNat               = "nat"
-	trackerMapNodes             = "nodes"
-	trackerMapOutsideFrontends  = "outside_frontends"
-	trackerMapOwnAddresses      = "own_addresses"
-	trackerMapScratch           = "scratch"
-	trackerMapServices          = "services"
-	trackerMapSlots             = "slots"
-	trackerMapTcpPeers          = "tcp_peers"
-	trackerMapTranslations      = "translations"
-	trackerMapUdpPeers          = "udp_peers"
-	trackerMapUdpShares         = "udp_shares"
-	trackerMapUnderlayFragments = "underlay_fragments"
-	trackerProgSweepFlows       = "sweep_flows"
-	trackerVarChainedCluster    = "chained_cluster"
-	trackerVarConnNumbers       = "conn_numbers"
-	trackerVarFlowsEnabled      = "flows_enabled"
-	trackerVarGatewayPortsTypes = "gateway_ports_types"
-	trackerVarGatewayUid        = "gateway_uid"
-	trackerVarLazyIndex         = "lazy_index"
-	trackerVarNodeAddress       = "node_address"
-	trackerVarNodeNamespace     = "node_namespace"
-	trackerVarNodeOther         = "node_other"
-	trackerVarOwnCluster        = "own_cluster"
-	trackerVarPodSideAddress    = "pod_side_address"
-	trackerVarPodSideOther      = "pod_side_other"
-	trackerVarScratchKeys       = "scratch_keys"
-	trackerVarVxlanPort         = "vxlan_port"
+	trackerMapAddresses             = "addresses"
+	trackerMapAttempts              = "attempts"
+	trackerMapBackendsSlot          = "backends_slot"
+	trackerMapConnMoreNat           = "conn_more_nat"
+	trackerMapConnSettings          = "conn_settings"
+	trackerMapDrops                 = "drops"
+	trackerMapEchoAnswers           = "echo_answers"
+	trackerMapEndpoints             = "endpoints"
+	trackerMapFlowCounters          = "flow_counters"
+	trackerMapFlowDatagrams         = "flow_datagrams"
+	trackerMapFlowEvents            = "flow_events"
+	trackerMapFlowLimits            = "flow_limits"
+	trackerMapFlowTable             = "flow_table"
+	trackerMapFrontends             = "frontends"
+	trackerMapGatewayIpsSlot        = "gateway_ips_slot"
+	trackerMapGatewayListeners      = "gateway_listeners"
+	trackerMapGatewayPortsSlot      = "gateway_ports_slot"
+	trackerMapL7AddressesSlot       = "l7_addresses_slot"
+	trackerMapL7Listeners           = "l7_listeners"
+	trackerMapLearned               = "learned"
+	trackerMapMoverProgram          = "mover_program"
+	trackerMapNatSlot               = "nat_slot"
+	trackerMapNodes                 = "nodes"
+	trackerMapOutsideFrontendsSlot  = "outside_frontends_slot"
+	trackerMapOwnAddresses          = "own_addresses"
+	trackerMapScratch               = "scratch"
+	trackerMapServices              = "services"
+	trackerMapSlotsSlot             = "slots_slot"
+	trackerMapTcpPeers              = "tcp_peers"
+	trackerMapTranslations          = "translations"
+	trackerMapUdpPeers              = "udp_peers"
+	trackerMapUdpShares             = "udp_shares"
+	trackerMapUnderlayFragments     = "underlay_fragments"
+	trackerProgSweepFlows           = "sweep_flows"
+	trackerVarBackendsTypes         = "backends_types"
+	trackerVarChainedCluster        = "chained_cluster"
+	trackerVarConnNumbers           = "conn_numbers"
+	trackerVarFlowsEnabled          = "flows_enabled"
+	trackerVarGatewayIpsTypes       = "gateway_ips_types"
+	trackerVarGatewayPortsTypes     = "gateway_ports_types"
+	trackerVarGatewayUid            = "gateway_uid"
+	trackerVarL7AddressesTypes      = "l7_addresses_types"
+	trackerVarLazyIndex             = "lazy_index"
+	trackerVarNatTypes              = "nat_types"
+	trackerVarNodeAddress           = "node_address"
+	trackerVarNodeNamespace         = "node_namespace"
+	trackerVarNodeOther             = "node_other"
+	trackerVarOutsideFrontendsTypes = "outside_frontends_types"
+	trackerVarOwnCluster            = "own_cluster"
+	trackerVarPodSideAddress        = "pod_side_address"
+	trackerVarPodSideOther          = "pod_side_other"
+	trackerVarScratchKeys           = "scratch_keys"
+	trackerVarSlotsTypes            = "slots_types"
+	trackerVarVxlanPort             = "vxlan_port"
 )
 
 // loadTracker returns the embedded CollectionSpec for tracker.
@@ -123,59 +129,65 @@ type trackerProgramSpecs struct {
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type trackerMapSpecs struct {
-	Addresses         *ebpf.MapSpec `ebpf:"addresses"`
-	Attempts          *ebpf.MapSpec `ebpf:"attempts"`
-	Backends          *ebpf.MapSpec `ebpf:"backends"`
-	ConnMoreNat       *ebpf.MapSpec `ebpf:"conn_more_nat"`
-	ConnSettings      *ebpf.MapSpec `ebpf:"conn_settings"`
-	Drops             *ebpf.MapSpec `ebpf:"drops"`
-	EchoAnswers       *ebpf.MapSpec `ebpf:"echo_answers"`
-	Endpoints         *ebpf.MapSpec `ebpf:"endpoints"`
-	FlowCounters      *ebpf.MapSpec `ebpf:"flow_counters"`
-	FlowDatagrams     *ebpf.MapSpec `ebpf:"flow_datagrams"`
-	FlowEvents        *ebpf.MapSpec `ebpf:"flow_events"`
-	FlowLimits        *ebpf.MapSpec `ebpf:"flow_limits"`
-	FlowTable         *ebpf.MapSpec `ebpf:"flow_table"`
-	Frontends         *ebpf.MapSpec `ebpf:"frontends"`
-	GatewayIps        *ebpf.MapSpec `ebpf:"gateway_ips"`
-	GatewayListeners  *ebpf.MapSpec `ebpf:"gateway_listeners"`
-	GatewayPortsSlot  *ebpf.MapSpec `ebpf:"gateway_ports_slot"`
-	L7Addresses       *ebpf.MapSpec `ebpf:"l7_addresses"`
-	L7Listeners       *ebpf.MapSpec `ebpf:"l7_listeners"`
-	Learned           *ebpf.MapSpec `ebpf:"learned"`
-	MoverProgram      *ebpf.MapSpec `ebpf:"mover_program"`
-	Nat               *ebpf.MapSpec `ebpf:"nat"`
-	Nodes             *ebpf.MapSpec `ebpf:"nodes"`
-	OutsideFrontends  *ebpf.MapSpec `ebpf:"outside_frontends"`
-	OwnAddresses      *ebpf.MapSpec `ebpf:"own_addresses"`
-	Scratch           *ebpf.MapSpec `ebpf:"scratch"`
-	Services          *ebpf.MapSpec `ebpf:"services"`
-	Slots             *ebpf.MapSpec `ebpf:"slots"`
-	TcpPeers          *ebpf.MapSpec `ebpf:"tcp_peers"`
-	Translations      *ebpf.MapSpec `ebpf:"translations"`
-	UdpPeers          *ebpf.MapSpec `ebpf:"udp_peers"`
-	UdpShares         *ebpf.MapSpec `ebpf:"udp_shares"`
-	UnderlayFragments *ebpf.MapSpec `ebpf:"underlay_fragments"`
+	Addresses            *ebpf.MapSpec `ebpf:"addresses"`
+	Attempts             *ebpf.MapSpec `ebpf:"attempts"`
+	BackendsSlot         *ebpf.MapSpec `ebpf:"backends_slot"`
+	ConnMoreNat          *ebpf.MapSpec `ebpf:"conn_more_nat"`
+	ConnSettings         *ebpf.MapSpec `ebpf:"conn_settings"`
+	Drops                *ebpf.MapSpec `ebpf:"drops"`
+	EchoAnswers          *ebpf.MapSpec `ebpf:"echo_answers"`
+	Endpoints            *ebpf.MapSpec `ebpf:"endpoints"`
+	FlowCounters         *ebpf.MapSpec `ebpf:"flow_counters"`
+	FlowDatagrams        *ebpf.MapSpec `ebpf:"flow_datagrams"`
+	FlowEvents           *ebpf.MapSpec `ebpf:"flow_events"`
+	FlowLimits           *ebpf.MapSpec `ebpf:"flow_limits"`
+	FlowTable            *ebpf.MapSpec `ebpf:"flow_table"`
+	Frontends            *ebpf.MapSpec `ebpf:"frontends"`
+	GatewayIpsSlot       *ebpf.MapSpec `ebpf:"gateway_ips_slot"`
+	GatewayListeners     *ebpf.MapSpec `ebpf:"gateway_listeners"`
+	GatewayPortsSlot     *ebpf.MapSpec `ebpf:"gateway_ports_slot"`
+	L7AddressesSlot      *ebpf.MapSpec `ebpf:"l7_addresses_slot"`
+	L7Listeners          *ebpf.MapSpec `ebpf:"l7_listeners"`
+	Learned              *ebpf.MapSpec `ebpf:"learned"`
+	MoverProgram         *ebpf.MapSpec `ebpf:"mover_program"`
+	NatSlot              *ebpf.MapSpec `ebpf:"nat_slot"`
+	Nodes                *ebpf.MapSpec `ebpf:"nodes"`
+	OutsideFrontendsSlot *ebpf.MapSpec `ebpf:"outside_frontends_slot"`
+	OwnAddresses         *ebpf.MapSpec `ebpf:"own_addresses"`
+	Scratch              *ebpf.MapSpec `ebpf:"scratch"`
+	Services             *ebpf.MapSpec `ebpf:"services"`
+	SlotsSlot            *ebpf.MapSpec `ebpf:"slots_slot"`
+	TcpPeers             *ebpf.MapSpec `ebpf:"tcp_peers"`
+	Translations         *ebpf.MapSpec `ebpf:"translations"`
+	UdpPeers             *ebpf.MapSpec `ebpf:"udp_peers"`
+	UdpShares            *ebpf.MapSpec `ebpf:"udp_shares"`
+	UnderlayFragments    *ebpf.MapSpec `ebpf:"underlay_fragments"`
 }
 
 // trackerVariableSpecs contains global variables before they are loaded into the kernel.
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type trackerVariableSpecs struct {
-	ChainedCluster    *ebpf.VariableSpec `ebpf:"chained_cluster"`
-	ConnNumbers       *ebpf.VariableSpec `ebpf:"conn_numbers"`
-	FlowsEnabled      *ebpf.VariableSpec `ebpf:"flows_enabled"`
-	GatewayPortsTypes *ebpf.VariableSpec `ebpf:"gateway_ports_types"`
-	GatewayUid        *ebpf.VariableSpec `ebpf:"gateway_uid"`
-	LazyIndex         *ebpf.VariableSpec `ebpf:"lazy_index"`
-	NodeAddress       *ebpf.VariableSpec `ebpf:"node_address"`
-	NodeNamespace     *ebpf.VariableSpec `ebpf:"node_namespace"`
-	NodeOther         *ebpf.VariableSpec `ebpf:"node_other"`
-	OwnCluster        *ebpf.VariableSpec `ebpf:"own_cluster"`
-	PodSideAddress    *ebpf.VariableSpec `ebpf:"pod_side_address"`
-	PodSideOther      *ebpf.VariableSpec `ebpf:"pod_side_other"`
-	ScratchKeys       *ebpf.VariableSpec `ebpf:"scratch_keys"`
-	VxlanPort         *ebpf.VariableSpec `ebpf:"vxlan_port"`
+	BackendsTypes         *ebpf.VariableSpec `ebpf:"backends_types"`
+	ChainedCluster        *ebpf.VariableSpec `ebpf:"chained_cluster"`
+	ConnNumbers           *ebpf.VariableSpec `ebpf:"conn_numbers"`
+	FlowsEnabled          *ebpf.VariableSpec `ebpf:"flows_enabled"`
+	GatewayIpsTypes       *ebpf.VariableSpec `ebpf:"gateway_ips_types"`
+	GatewayPortsTypes     *ebpf.VariableSpec `ebpf:"gateway_ports_types"`
+	GatewayUid            *ebpf.VariableSpec `ebpf:"gateway_uid"`
+	L7AddressesTypes      *ebpf.VariableSpec `ebpf:"l7_addresses_types"`
+	LazyIndex             *ebpf.VariableSpec `ebpf:"lazy_index"`
+	NatTypes              *ebpf.VariableSpec `ebpf:"nat_types"`
+	NodeAddress           *ebpf.VariableSpec `ebpf:"node_address"`
+	NodeNamespace         *ebpf.VariableSpec `ebpf:"node_namespace"`
+	NodeOther             *ebpf.VariableSpec `ebpf:"node_other"`
+	OutsideFrontendsTypes *ebpf.VariableSpec `ebpf:"outside_frontends_types"`
+	OwnCluster            *ebpf.VariableSpec `ebpf:"own_cluster"`
+	PodSideAddress        *ebpf.VariableSpec `ebpf:"pod_side_address"`
+	PodSideOther          *ebpf.VariableSpec `ebpf:"pod_side_other"`
+	ScratchKeys           *ebpf.VariableSpec `ebpf:"scratch_keys"`
+	SlotsTypes            *ebpf.VariableSpec `ebpf:"slots_types"`
+	VxlanPort             *ebpf.VariableSpec `ebpf:"vxlan_port"`
 }
 
 // trackerObjects contains all objects after they have been loaded into the kernel.
@@ -198,46 +210,46 @@ func (o *trackerObjects) Close() error {
 //
 // It can be passed to loadTrackerObjects or ebpf.CollectionSpec.LoadAndAssign.
 type trackerMaps struct {
-	Addresses         *ebpf.Map `ebpf:"addresses"`
-	Attempts          *ebpf.Map `ebpf:"attempts"`
-	Backends          *ebpf.Map `ebpf:"backends"`
-	ConnMoreNat       *ebpf.Map `ebpf:"conn_more_nat"`
-	ConnSettings      *ebpf.Map `ebpf:"conn_settings"`
-	Drops             *ebpf.Map `ebpf:"drops"`
-	EchoAnswers       *ebpf.Map `ebpf:"echo_answers"`
-	Endpoints         *ebpf.Map `ebpf:"endpoints"`
-	FlowCounters      *ebpf.Map `ebpf:"flow_counters"`
-	FlowDatagrams     *ebpf.Map `ebpf:"flow_datagrams"`
-	FlowEvents        *ebpf.Map `ebpf:"flow_events"`
-	FlowLimits        *ebpf.Map `ebpf:"flow_limits"`
-	FlowTable         *ebpf.Map `ebpf:"flow_table"`
-	Frontends         *ebpf.Map `ebpf:"frontends"`
-	GatewayIps        *ebpf.Map `ebpf:"gateway_ips"`
-	GatewayListeners  *ebpf.Map `ebpf:"gateway_listeners"`
-	GatewayPortsSlot  *ebpf.Map `ebpf:"gateway_ports_slot"`
-	L7Addresses       *ebpf.Map `ebpf:"l7_addresses"`
-	L7Listeners       *ebpf.Map `ebpf:"l7_listeners"`
-	Learned           *ebpf.Map `ebpf:"learned"`
-	MoverProgram      *ebpf.Map `ebpf:"mover_program"`
-	Nat               *ebpf.Map `ebpf:"nat"`
-	Nodes             *ebpf.Map `ebpf:"nodes"`
-	OutsideFrontends  *ebpf.Map `ebpf:"outside_frontends"`
-	OwnAddresses      *ebpf.Map `ebpf:"own_addresses"`
-	Scratch           *ebpf.Map `ebpf:"scratch"`
-	Services          *ebpf.Map `ebpf:"services"`
-	Slots             *ebpf.Map `ebpf:"slots"`
-	TcpPeers          *ebpf.Map `ebpf:"tcp_peers"`
-	Translations      *ebpf.Map `ebpf:"translations"`
-	UdpPeers          *ebpf.Map `ebpf:"udp_peers"`
-	UdpShares         *ebpf.Map `ebpf:"udp_shares"`
-	UnderlayFragments *ebpf.Map `ebpf:"underlay_fragments"`
+	Addresses            *ebpf.Map `ebpf:"addresses"`
+	Attempts             *ebpf.Map `ebpf:"attempts"`
+	BackendsSlot         *ebpf.Map `ebpf:"backends_slot"`
+	ConnMoreNat          *ebpf.Map `ebpf:"conn_more_nat"`
+	ConnSettings         *ebpf.Map `ebpf:"conn_settings"`
+	Drops                *ebpf.Map `ebpf:"drops"`
+	EchoAnswers          *ebpf.Map `ebpf:"echo_answers"`
+	Endpoints            *ebpf.Map `ebpf:"endpoints"`
+	FlowCounters         *ebpf.Map `ebpf:"flow_counters"`
+	FlowDatagrams        *ebpf.Map `ebpf:"flow_datagrams"`
+	FlowEvents           *ebpf.Map `ebpf:"flow_events"`
+	FlowLimits           *ebpf.Map `ebpf:"flow_limits"`
+	FlowTable            *ebpf.Map `ebpf:"flow_table"`
+	Frontends            *ebpf.Map `ebpf:"frontends"`
+	GatewayIpsSlot       *ebpf.Map `ebpf:"gateway_ips_slot"`
+	GatewayListeners     *ebpf.Map `ebpf:"gateway_listeners"`
+	GatewayPortsSlot     *ebpf.Map `ebpf:"gateway_ports_slot"`
+	L7AddressesSlot      *ebpf.Map `ebpf:"l7_addresses_slot"`
+	L7Listeners          *ebpf.Map `ebpf:"l7_listeners"`
+	Learned              *ebpf.Map `ebpf:"learned"`
+	MoverProgram         *ebpf.Map `ebpf:"mover_program"`
+	NatSlot              *ebpf.Map `ebpf:"nat_slot"`
+	Nodes                *ebpf.Map `ebpf:"nodes"`
+	OutsideFrontendsSlot *ebpf.Map `ebpf:"outside_frontends_slot"`
+	OwnAddresses         *ebpf.Map `ebpf:"own_addresses"`
+	Scratch              *ebpf.Map `ebpf:"scratch"`
+	Services             *ebpf.Map `ebpf:"services"`
+	SlotsSlot            *ebpf.Map `ebpf:"slots_slot"`
+	TcpPeers             *ebpf.Map `ebpf:"tcp_peers"`
+	Translations         *ebpf.Map `ebpf:"translations"`
+	UdpPeers             *ebpf.Map `ebpf:"udp_peers"`
+	UdpShares            *ebpf.Map `ebpf:"udp_shares"`
+	UnderlayFragments    *ebpf.Map `ebpf:"underlay_fragments"`
 }
 
 func (m *trackerMaps) Close() error {
 	return _TrackerClose(
 		m.Addresses,
 		m.Attempts,
-		m.Backends,
+		m.BackendsSlot,
 		m.ConnMoreNat,
 		m.ConnSettings,
 		m.Drops,
@@ -249,20 +261,20 @@ func (m *trackerMaps) Close() error {
 		m.FlowLimits,
 		m.FlowTable,
 		m.Frontends,
-		m.GatewayIps,
+		m.GatewayIpsSlot,
 		m.GatewayListeners,
 		m.GatewayPortsSlot,
-		m.L7Addresses,
+		m.L7AddressesSlot,
 		m.L7Listeners,
 		m.Learned,
 		m.MoverProgram,
-		m.Nat,
+		m.NatSlot,
 		m.Nodes,
-		m.OutsideFrontends,
+		m.OutsideFrontendsSlot,
 		m.OwnAddresses,
 		m.Scratch,
 		m.Services,
-		m.Slots,
+		m.SlotsSlot,
 		m.TcpPeers,
 		m.Translations,
 		m.UdpPeers,
@@ -275,20 +287,26 @@ func (m *trackerMaps) Close() error {
 //
 // It can be passed to loadTrackerObjects or ebpf.CollectionSpec.LoadAndAssign.
 type trackerVariables struct {
-	ChainedCluster    *ebpf.Variable `ebpf:"chained_cluster"`
-	ConnNumbers       *ebpf.Variable `ebpf:"conn_numbers"`
-	FlowsEnabled      *ebpf.Variable `ebpf:"flows_enabled"`
-	GatewayPortsTypes *ebpf.Variable `ebpf:"gateway_ports_types"`
-	GatewayUid        *ebpf.Variable `ebpf:"gateway_uid"`
-	LazyIndex         *ebpf.Variable `ebpf:"lazy_index"`
-	NodeAddress       *ebpf.Variable `ebpf:"node_address"`
-	NodeNamespace     *ebpf.Variable `ebpf:"node_namespace"`
-	NodeOther         *ebpf.Variable `ebpf:"node_other"`
-	OwnCluster        *ebpf.Variable `ebpf:"own_cluster"`
-	PodSideAddress    *ebpf.Variable `ebpf:"pod_side_address"`
-	PodSideOther      *ebpf.Variable `ebpf:"pod_side_other"`
-	ScratchKeys       *ebpf.Variable `ebpf:"scratch_keys"`
-	VxlanPort         *ebpf.Variable `ebpf:"vxlan_port"`
+	BackendsTypes         *ebpf.Variable `ebpf:"backends_types"`
+	ChainedCluster        *ebpf.Variable `ebpf:"chained_cluster"`
+	ConnNumbers           *ebpf.Variable `ebpf:"conn_numbers"`
+	FlowsEnabled          *ebpf.Variable `ebpf:"flows_enabled"`
+	GatewayIpsTypes       *ebpf.Variable `ebpf:"gateway_ips_types"`
+	GatewayPortsTypes     *ebpf.Variable `ebpf:"gateway_ports_types"`
+	GatewayUid            *ebpf.Variable `ebpf:"gateway_uid"`
+	L7AddressesTypes      *ebpf.Variable `ebpf:"l7_addresses_types"`
+	LazyIndex             *ebpf.Variable `ebpf:"lazy_index"`
+	NatTypes              *ebpf.Variable `ebpf:"nat_types"`
+	NodeAddress           *ebpf.Variable `ebpf:"node_address"`
+	NodeNamespace         *ebpf.Variable `ebpf:"node_namespace"`
+	NodeOther             *ebpf.Variable `ebpf:"node_other"`
+	OutsideFrontendsTypes *ebpf.Variable `ebpf:"outside_frontends_types"`
+	OwnCluster            *ebpf.Variable `ebpf:"own_cluster"`
+	PodSideAddress        *ebpf.Variable `ebpf:"pod_side_address"`
+	PodSideOther          *ebpf.Variable `ebpf:"pod_side_other"`
+	ScratchKeys           *ebpf.Variable `ebpf:"scratch_keys"`
+	SlotsTypes            *ebpf.Variable `ebpf:"slots_types"`
+	VxlanPort             *ebpf.Variable `ebpf:"vxlan_port"`
 }
 
 // trackerPrograms contains all programs after they have been loaded into the kernel.

@@ -135,15 +135,16 @@ func (k *kubernetesBuild) cached(ctx context.Context, key string, build func(ctx
 	return dir, removeOldBuilds(k.cache, keepBuilds)
 }
 
-// key hashes the build's inputs: the compiler and the module's files, which pin
-// all dependencies.
-func (k *kubernetesBuild) key(ctx context.Context) (string, error) {
+// key hashes the build's inputs: the compiler, any further arguments of go build, and the
+// module's files, which pin all dependencies.
+func (k *kubernetesBuild) key(ctx context.Context, args ...string) (string, error) {
 	compiler, err := k.goOutput(ctx, "env", "GOVERSION", "GOOS", "GOARCH")
 	if err != nil {
 		return "", err
 	}
 	sum := sha256.New()
 	fmt.Fprintln(sum, compiler, k.flags(""))
+	fmt.Fprint(sum, strings.Join(args, " "))
 	err = fs.WalkDir(os.DirFS(k.source), ".", func(path string, d fs.DirEntry, err error) error {
 		if err != nil || d.IsDir() {
 			return err

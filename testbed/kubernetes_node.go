@@ -13,13 +13,11 @@ import (
 	"time"
 
 	"causeway/identity/pki"
+	"causeway/k8s/cni"
 	"causeway/testbed/internal/host"
 
 	"sigs.k8s.io/yaml"
 )
-
-// cniPlugin is the name under which the bed's binary acts as a CNI plugin.
-const cniPlugin = "causeway-cni"
 
 // loopbackPlugin is the CNI plugin that the runtime calls first for every pod.
 const loopbackPlugin = "loopback"
@@ -149,11 +147,11 @@ func (pn *podNetworking) prepareCNI(c ClusterState, n NodeState, bare bool) (err
 		}
 		return pn.writeNetwork(c, n, list)
 	}
-	if err := os.Symlink(pn.binary(), pn.kube().cni(c.Name, n.Name, "bin", cniPlugin)); err != nil {
+	if err := os.Symlink(cni.ProgramBeside(pn.binary()), pn.kube().cni(c.Name, n.Name, "bin", cni.Name)); err != nil {
 		return err
 	}
 	own := map[string]any{
-		"type": cniPlugin, "socket": pn.socket(c.Name, n.Name), "logFile": pn.path(c.Name, n.Name, "cni.log"),
+		"type": cni.Name, "socket": pn.socket(c.Name, n.Name), "logFile": pn.path(c.Name, n.Name, "cni.log"),
 	}
 	if c.Chained {
 		own["chained"] = true

@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"causeway/identity"
+	"causeway/k8s/cni"
 )
 
 const (
@@ -90,6 +91,7 @@ func (l layout) marker() string            { return l.path(".causeway-testbed") 
 func (l layout) stateFile() string         { return l.path("state.json") }
 func (l layout) binDir() string            { return l.path("bin") }
 func (l layout) binary() string            { return l.path("bin", "clustermesh") }
+func (l layout) plugin() string            { return l.path("bin", cni.Name) }
 func (l layout) ownCgroupMount() string    { return l.path("cgroup") }
 func (l layout) faultsDir() string         { return l.path(underlayName, "bpf") }
 func (l layout) pki(cluster string) string { return l.path(cluster, "pki") }

@@ -12,7 +12,7 @@ import (
 
 // buildTools builds packages of a nested module, given by its path in the
 // checkout, and returns the directory of the programs. Like Kubernetes, they
-// are cached by the hash of the module's files.
+// are cached by the hash of the module's files and the arguments.
 func buildTools(ctx context.Context, module string, tell func(string, ...any), packages ...string) (string, error) {
 	k, err := newKubernetesBuild(tell)
 	if err != nil {
@@ -21,7 +21,7 @@ func buildTools(ctx context.Context, module string, tell func(string, ...any), p
 	name := filepath.Base(module)
 	k.source = filepath.Join(k.source, "..", "..", "..", module)
 	k.cache = filepath.Join(k.cache, "..", name)
-	key, err := k.key(ctx)
+	key, err := k.key(ctx, packages...)
 	if err != nil {
 		return "", err
 	}

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"causeway/datapath"
+	"causeway/k8s/cni"
 	"causeway/testbed/internal/host"
 	"causeway/testbed/internal/plan"
 	tunnelhost "causeway/tunnel/host"
@@ -385,7 +386,16 @@ func (b builder) installBinary(from string) error {
 	if err := os.MkdirAll(b.binDir(), 0o700); err != nil {
 		return err
 	}
-	return host.PlaceProgram(from, b.binary())
+	if err := host.PlaceProgram(from, b.binary()); err != nil {
+		return err
+	}
+
+	// It is the CNI plugin too, unless the small one is beside it.
+	original, _ := filepath.EvalSymlinks(from)
+	if plugin := cni.ProgramBeside(original); original != "" && plugin != original {
+		return host.PlaceProgram(plugin, b.plugin())
+	}
+	return nil
 }
 
 // makeNetwork creates the underlay and the namespace of every etcd and node.

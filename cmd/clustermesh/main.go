@@ -1,4 +1,4 @@
-// Command clustermesh is Causeway's single binary. It contains the node agent,
+// Command clustermesh is Causeway's main binary. It contains the node agent,
 // the CLI that queries and controls it, and a test-bed that runs whole clusters
 // on one machine.
 //

@@ -111,3 +111,20 @@ func TestImageRejectsTestCommands(t *testing.T) {
 		}
 	}
 }
+
+// A runtime starts the plugin for every pod, so it must not initialize the large libraries.
+func TestPluginStaysSmall(t *testing.T) {
+	list := exec.CommandContext(t.Context(), "go", "list", "-deps", "causeway/cmd/"+plugin)
+	list.Stderr = t.Output()
+	out, err := list.Output()
+	if err != nil {
+		t.Fatalf("go list: %v", err)
+	}
+
+	large := []string{"k8s.io/", "go.etcd.io/", "google.golang.org/", "github.com/cilium/", "github.com/prometheus/"}
+	for pkg := range strings.FieldsSeq(string(out)) {
+		if slices.ContainsFunc(large, func(prefix string) bool { return strings.HasPrefix(pkg, prefix) }) {
+			t.Errorf("the plugin links %s", pkg)
+		}
+	}
+}

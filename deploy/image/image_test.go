@@ -92,8 +92,8 @@ func TestImage(t *testing.T) {
 	if target, err := filepath.EvalSymlinks(filepath.Join(root, "var/run")); err != nil || target != filepath.Join(root, "run") {
 		t.Errorf("/var/run is %s, %v", target, err)
 	}
-	if target, err := filepath.EvalSymlinks(filepath.Join(root, plugin)); err != nil || filepath.Base(target) != program {
-		t.Errorf("the plugin is %s, %v", target, err)
+	if out, err := exec.Command(filepath.Join(root, plugin)).CombinedOutput(); err != nil || string(out) != "plugin\n" {
+		t.Errorf("the plugin printed %q, %v", out, err)
 	}
 }
 

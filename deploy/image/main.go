@@ -1,6 +1,6 @@
 // Command image builds the clustermesh OCI image without a container engine, and
 // saves or pushes it. The image contains only the static binary, without the test-bed,
-// and the build is bit-for-bit reproducible.
+// and the CNI plugin. The build is bit-for-bit reproducible.
 package main
 
 import (
@@ -8,11 +8,14 @@ import (
 	"bytes"
 	"cmp"
 	"debug/elf"
+	"errors"
 	"flag"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
 	"os/exec"
+	"path"
 	"path/filepath"
 	"runtime"
 	"strings"
@@ -32,7 +35,7 @@ import (
 
 const (
 	program = "clustermesh"
-	// plugin is the name under which container runtimes run the binary; see k8s/cni.
+	// plugin is the CNI plugin. Its package is beside that of the program, and so is its file.
 	plugin = "causeway-cni"
 )
 
@@ -46,7 +49,7 @@ func main() {
 	tag := flag.String("tag", "causeway/clustermesh:dev", "the image's `NAME` in FILE.tar")
 	arch := flag.String("arch", "", "`ARCHITECTURES` (default: amd64,arm64 if -push builds the binary, otherwise this machine's)")
 	source := flag.String("source", "./cmd/clustermesh", "the program's `PACKAGE`")
-	binary := flag.String("binary", "", "a static binary `FILE` to pack as it is, for tests; the image's own omits the test-bed")
+	binary := flag.String("binary", "", "a static binary `FILE` to pack as it is, with any causeway-cni beside it, for tests; the image's own omits the test-bed")
 	release := flag.Bool("release", false, "build the release instead of a development version")
 	flag.Parse()
 	if (*output == "") == (*push == "") || flag.NArg() > 0 {
@@ -132,7 +135,7 @@ func (c contents) images() (map[string]v1.Image, error) {
 	defer os.RemoveAll(work)
 	images := map[string]v1.Image{}
 	for _, arch := range c.architectures {
-		file := filepath.Join(work, arch)
+		file := filepath.Join(work, arch, program)
 		if c.binary != "" {
 			file, err = c.binary, checkBinary(c.binary, arch)
 		} else {
@@ -149,18 +152,28 @@ func (c contents) images() (map[string]v1.Image, error) {
 	return images, nil
 }
 
-// build compiles a static binary for an architecture.
+// build compiles the static binary for an architecture, and the plugin beside it.
 func (c contents) build(arch, file string) error {
+	if err := c.compile(c.source, arch, file); err != nil {
+		return err
+	}
+	parent, _ := path.Split(c.source)
+	return c.compile(parent+plugin, arch, pluginBeside(file))
+}
+
+func pluginBeside(file string) string { return filepath.Join(filepath.Dir(file), plugin) }
+
+func (c contents) compile(source, arch, file string) error {
 	ldflags := "-s -w"
 	if c.release {
 		ldflags += " " + version.ReleaseFlags
 	}
 
-	cmd := exec.Command("go", "build", "-trimpath", "-tags", buildflags.ImageTags, "-ldflags", ldflags, "-o", file, c.source)
+	cmd := exec.Command("go", "build", "-trimpath", "-tags", buildflags.ImageTags, "-ldflags", ldflags, "-o", file, source)
 	cmd.Env = append(os.Environ(), "CGO_ENABLED=0", "GOOS=linux", "GOARCH="+arch)
 	cmd.Stderr = os.Stderr
 	if err := cmd.Run(); err != nil {
-		return fmt.Errorf("building %s for %s: %w", c.source, arch, err)
+		return fmt.Errorf("building %s for %s: %w", source, arch, err)
 	}
 	return checkBinary(file, arch)
 }
@@ -221,7 +234,7 @@ func pack(file, arch, version string) (v1.Image, error) {
 	return mutate.ConfigFile(image, config)
 }
 
-// archive returns the root file system: the binary, its CNI plugin symlink and
+// archive returns the root file system: the binary, the CNI plugin and
 // /tmp. /var/run links to /run, because container runtimes refer to network
 // namespaces under /var/run, while agents mount the node's /run.
 func archive(file string) ([]byte, error) {
@@ -229,6 +242,17 @@ func archive(file string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+	files := map[string][]byte{program: content}
+
+	// A binary that was given alone also serves as the plugin.
+	pluginHeader := tar.Header{Name: plugin, Typeflag: tar.TypeSymlink, Linkname: program, Mode: 0o777}
+	files[plugin], err = os.ReadFile(pluginBeside(file))
+	if err == nil {
+		pluginHeader = tar.Header{Name: plugin, Typeflag: tar.TypeReg, Mode: 0o755, Size: int64(len(files[plugin]))}
+	} else if !errors.Is(err, fs.ErrNotExist) {
+		return nil, err
+	}
+
 	var out bytes.Buffer
 	w := tar.NewWriter(&out)
 	for _, h := range []tar.Header{
@@ -237,7 +261,7 @@ func archive(file string) ([]byte, error) {
 		{Name: "var/", Typeflag: tar.TypeDir, Mode: 0o755},
 		{Name: "var/run", Typeflag: tar.TypeSymlink, Linkname: "../run", Mode: 0o777},
 		{Name: program, Typeflag: tar.TypeReg, Mode: 0o755, Size: int64(len(content))},
-		{Name: plugin, Typeflag: tar.TypeSymlink, Linkname: program, Mode: 0o777},
+		pluginHeader,
 	} {
 		h.ModTime = epoch
 		h.Format = tar.FormatPAX
@@ -247,7 +271,7 @@ func archive(file string) ([]byte, error) {
 		if h.Typeflag != tar.TypeReg {
 			continue
 		}
-		if _, err := w.Write(content); err != nil {
+		if _, err := w.Write(files[h.Name]); err != nil {
 			return nil, err
 		}
 	}

@@ -19,13 +19,16 @@ type member struct {
 	mode       os.FileMode
 }
 
-// members returns the program and its completions. Linux also gets the units and
-// the configuration.
+// members returns the program and its completions. Linux also gets the CNI plugin,
+// the units and the configuration.
 func (p *packer) members(system, binary string) []member {
 	if system == "windows" {
 		return []member{{program + ".exe", binary, 0o755}, {"completions/" + program + ".ps1", filepath.Join(p.work, "powershell"), 0o644}}
 	}
 	all := []member{{program, binary, 0o755}}
+	if system == "linux" {
+		all = append(all, member{plugin, pluginOf(binary), 0o755})
+	}
 	for _, e := range entries {
 		if strings.Contains(e.to, "complet") {
 			all = append(all, member{"completions/" + e.from, filepath.Join(p.work, e.from), 0o644})

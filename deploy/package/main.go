@@ -14,6 +14,7 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"path"
 	"path/filepath"
 	"regexp"
 	"runtime"
@@ -32,6 +33,7 @@ var content embed.FS
 
 const (
 	program    = "clustermesh"
+	plugin     = "causeway-cni" // Its package is beside that of the program.
 	maintainer = "The Causeway authors <causeway@localhost>"
 	summary    = "One network across many Kubernetes clusters, and the machines beside them"
 )
@@ -103,6 +105,12 @@ func (p *packer) run(source string, systems, architectures []string) error {
 			if err := p.build(source, system, arch, binary); err != nil {
 				return err
 			}
+			if system == "linux" {
+				parent, _ := path.Split(source)
+				if err := p.build(parent+plugin, system, arch, pluginOf(binary)); err != nil {
+					return err
+				}
+			}
 			if err := p.pack(system, arch, binary); err != nil {
 				return fmt.Errorf("%s/%s: %w", system, arch, err)
 			}
@@ -121,7 +129,10 @@ func (p *packer) run(source string, systems, architectures []string) error {
 	return p.writeChecksums()
 }
 
-// build compiles a static binary.
+// pluginOf returns the file of the CNI plugin that is packaged with a binary.
+func pluginOf(binary string) string { return binary + "-" + plugin }
+
+// build compiles a static binary. A prebuilt one also serves as the plugin.
 func (p *packer) build(source, system, arch, file string) error {
 	if p.binary != "" {
 		data, err := os.ReadFile(p.binary)
@@ -261,6 +272,7 @@ func (p *packer) packLinux(arch, binary string) error {
 			Overridables: nfpm.Overridables{
 				Contents: append(files.Contents{
 					{Source: binary, Destination: "/usr/bin/" + program, FileInfo: &files.ContentFileInfo{Mode: 0o755, MTime: epoch}},
+					{Source: pluginOf(binary), Destination: "/usr/bin/" + plugin, FileInfo: &files.ContentFileInfo{Mode: 0o755, MTime: epoch}},
 				}, p.contents...),
 				Scripts: nfpm.Scripts{
 					PostInstall: filepath.Join(p.work, "postinstall.sh"), PreRemove: filepath.Join(p.work, "preremove.sh"),
@@ -280,17 +292,17 @@ func (p *packer) packLinux(arch, binary string) error {
 }
 
 func (p *packer) write(name string, fill func(io.Writer) error) (err error) {
-	path := filepath.Join(p.output, name)
-	f, err := os.Create(path)
+	file := filepath.Join(p.output, name)
+	f, err := os.Create(file)
 	if err != nil {
 		return err
 	}
 	sum := sha256.New()
 	if err := errors.Join(fill(io.MultiWriter(f, sum)), f.Close()); err != nil {
-		return errors.Join(err, os.Remove(path))
+		return errors.Join(err, os.Remove(file))
 	}
 	p.checksums = append(p.checksums, fmt.Sprintf("%x  %s\n", sum.Sum(nil), name))
-	fmt.Println(path)
+	fmt.Println(file)
 	return nil
 }
 

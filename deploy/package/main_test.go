@@ -53,6 +53,9 @@ func TestPackages(t *testing.T) {
 	if out := command(filepath.Join(root, "usr/bin/clustermesh"), "version"); !strings.Contains(out, "v1.2.0-rc1") {
 		t.Errorf("the binary printed %q", out)
 	}
+	if out := command(filepath.Join(root, "usr/bin/causeway-cni")); out != "plugin\n" {
+		t.Errorf("the plugin printed %q", out)
+	}
 	if info := command("dpkg-deb", "-f", deb, "Package", "Version", "Architecture"); info != "Package: causeway\nVersion: 1.2.0~rc1\nArchitecture: amd64\n" {
 		t.Errorf("the package's metadata is %q", info)
 	}

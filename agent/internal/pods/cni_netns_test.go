@@ -15,6 +15,7 @@ import (
 	"causeway/clustermesh/table/tabletest"
 	"causeway/datapath"
 	"causeway/internal/dev/testenv"
+	"causeway/internal/podend"
 
 	"github.com/containernetworking/cni/libcni"
 	"github.com/containernetworking/cni/pkg/types"
@@ -170,7 +171,7 @@ func testCNIOnNode(t *testing.T) {
 	}
 	gone := func(what string, s *libcni.RuntimeConf, hostLink string) {
 		t.Helper()
-		if _, err := datapath.LookAtPodEnd(s.NetNS, s.IfName); err == nil {
+		if _, err := podend.Look(s.NetNS, s.IfName); err == nil {
 			t.Errorf("%s the pod still has its interface", what)
 		}
 		if _, ok, err := datapath.PodLinkExists(hostLink); ok || err != nil {
@@ -197,7 +198,7 @@ func testCNIOnNode(t *testing.T) {
 		"echo 1 >/proc/sys/net/ipv6/conf/all/disable_ipv6; echo 2 >/proc/sys/net/ipv6/conf/default/accept_dad")
 	n.add(t, two)
 	connected("in another sandbox, which had no IPv6,", two)
-	if _, err := datapath.LookAtPodEnd(one.NetNS, one.IfName); err == nil {
+	if _, err := podend.Look(one.NetNS, one.IfName); err == nil {
 		t.Error("the former sandbox still has its interface")
 	}
 	n.del(t, one)

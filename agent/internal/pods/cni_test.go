@@ -50,13 +50,8 @@ func runTestPlugin() int {
 		fmt.Fprintln(os.Stderr, err)
 		return 1
 	}
-	p := &cni.Plugin{
-		Version: "test", RetryTimeout: timeout, Remove: datapath.DeletePodEnd,
-		Look: func(netns, name string) (cni.Interface, error) {
-			end, err := datapath.LookAtPodEnd(netns, name)
-			return cni.Interface(end), err
-		},
-	}
+	p := cni.NewPlugin()
+	p.RetryTimeout = timeout
 	if dir := os.Getenv(pluginLinks); dir != "" {
 		links := fileLinks{dir}
 		p.Look = links.lookup

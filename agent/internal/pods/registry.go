@@ -39,6 +39,9 @@ type registry struct {
 	byID  map[string]identity.Endpoint
 	pools addressPools
 	freed freedIPs
+	// leaving has the removed pods whose interfaces still exist, and keep their names and
+	// addresses taken. A channel is closed when that ends.
+	leaving map[string]chan struct{}
 	// cooling is used only in chained mode. In cni mode, every packet names its backend.
 	cooling coolingIPs
 	// snapshots holds the recent tables, newest first, if the node mayGetOthersIPs.
@@ -59,7 +62,7 @@ func newRegistry(cfg Config, identities *identitySource, relabels *relabelQueue)
 	r := &registry{
 		cfg: cfg, links: kernelLinks{}, identities: identities, relabels: relabels,
 		linksChanged: make(chan struct{}, 1), forwarding: map[string]bool{}, contested: contested{},
-		byID: map[string]identity.Endpoint{}, cooling: coolingIPs{},
+		byID: map[string]identity.Endpoint{}, cooling: coolingIPs{}, leaving: map[string]chan struct{}{},
 	}
 	r.pools = newAddressPools(cfg.Node.PodCIDRs, &r.freed)
 	if cfg.Node.Chained {
@@ -113,7 +116,7 @@ func (r *registry) confirm(tentative identity.Endpoint) (identity.Endpoint, erro
 
 // create sets up a pod's interface with setup, and records the pod.
 func (r *registry) create(ep identity.Endpoint, setup linkSetup) (_ identity.Endpoint, err error) {
-	r.mu.Lock()
+	r.lockOnceLeft(ep.ID())
 	defer r.mu.Unlock()
 	if _, ok := r.byID[ep.ID()]; ok {
 		return ep, api.Conflict("endpoint %s already exists", ep.ID())
@@ -206,7 +209,7 @@ func (r *registry) rollBack(ctx context.Context, ep identity.Endpoint) error {
 func (r *registry) disconnect(
 	ctx context.Context, id string, match func(identity.Endpoint) bool,
 ) (removed bool, err error) {
-	r.mu.Lock()
+	r.lockOnceLeft(id)
 	ep, ok := r.byID[id]
 	if !ok || !match(ep) {
 		r.mu.Unlock()
@@ -214,10 +217,43 @@ func (r *registry) disconnect(
 	}
 	r.forget(ep)
 	r.save()
-	err = errors.Join(r.removeRow(ep), r.deleteLinks(ep))
+	err = r.removeRow(ep)
+	if ep.Chained || isForwarder(ep) {
+		err = errors.Join(err, r.deleteLinks(ep))
+	} else {
+		err = errors.Join(err, r.deleteLinkUnlocked(ep))
+	}
 	r.mu.Unlock()
+
 	r.identities.release(ctx, ep.Labels)
 	return true, err
+}
+
+// deleteLinkUnlocked deletes a forgotten pod's interface. That blocks for tens of milliseconds,
+// so it releases mu meanwhile, which the caller must hold.
+func (r *registry) deleteLinkUnlocked(ep identity.Endpoint) error {
+	left := make(chan struct{})
+	r.leaving[ep.ID()] = left
+	r.pools.take(ep.Addresses())
+	r.mu.Unlock()
+
+	err := r.links.Delete(ep.HostLink)
+
+	r.mu.Lock()
+	r.pools.release(ep.Addresses())
+	delete(r.leaving, ep.ID())
+	close(left)
+	return err
+}
+
+// lockOnceLeft locks mu at a time when no earlier pod with this ID is leaving.
+func (r *registry) lockOnceLeft(id string) {
+	r.mu.Lock()
+	for left := r.leaving[id]; left != nil; left = r.leaving[id] {
+		r.mu.Unlock()
+		<-left
+		r.mu.Lock()
+	}
 }
 
 func (r *registry) renumber(change identity.Renumbered) error {

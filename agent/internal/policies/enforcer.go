@@ -36,6 +36,7 @@ type enforcer struct {
 	unsaved     atomic.Bool     // The durable set has changed, perhaps only in its versions.
 	listed      <-chan struct{} // closed when the local etcd's documents have been read
 	publish     func(*snapshot)
+	plan        atomic.Pointer[plan]
 	started     time.Time
 	// ciliumMode is nil unless Cilium's mode is followed.
 	ciliumMode func() (policy.Mode, bool)
@@ -83,6 +84,7 @@ func newEnforcer(
 		kernel: newKernelSync(cfg, m), guardRows: map[routing.ID][]routing.PodGuard{},
 		unmarked: newUnmarkedProxies(cfg.Proxies06),
 	}
+	e.plan.Store(&plan{replaced: make(chan struct{})})
 	e.kernel.requestFrontends() // before those of the previous agent are pruned
 	e.catalog = catalog{entries: map[string]*entry{}, references: saved.Found, remote: saved.Remote, mesh: cfg.Mesh}
 	e.catalog.exemptions.parsed = manifest.Lifelines(cfg.Node.Cluster, cfg.MeshPorts, cfg.StorePorts)
@@ -189,11 +191,7 @@ func (e *enforcer) step(read statedb.ReadTxn) (time.Time, error) {
 	c := &e.changed
 	first := e.state.entries == nil
 	// The listing may have arrived after this step's snapshot was taken.
-	isCurrent := func() bool {
-		latest := v.DB.ReadTxn()
-		return v.Documents.Revision(read) == v.Documents.Revision(latest) &&
-			v.GatewayRoutes.Revision(read) == v.GatewayRoutes.Revision(latest)
-	}
+	isCurrent := func() bool { return revisionsOf(v, read) == revisionsOf(v, v.DB.ReadTxn()) }
 	if !e.syncMode() || (first && (!e.readyToApply() || !isCurrent())) {
 		return time.Now().Add(max(pollInterval, min(time.Since(e.started)/20, time.Second))), nil
 	}
@@ -224,6 +222,7 @@ func (e *enforcer) step(read statedb.ReadTxn) (time.Time, error) {
 	if c.catalog && !e.readCatalog(v, synced) {
 		return time.Now().Add(pollInterval), nil
 	}
+	e.publishPlan(v, revisionsOf(v, read))
 	retry := len(e.kernel.problems) > 0 && !time.Now().Before(e.retryAt)
 	if c.catalog || c.pods || c.ports || retry {
 		e.compiler.begin(v, c.ports)
@@ -298,9 +297,7 @@ func (e *enforcer) readCatalog(v view, synced bool) bool {
 func (e *enforcer) desiredSubjects(v view) (all []desiredSubject) {
 	node := desiredSubject{IfIndex: datapath.NodeLink, Identity: identity.Host}
 	end := policy.Node(v.cluster, v.node, e.cfg.Node.Address)
-	if slices.ContainsFunc(policy.Selecting(e.state.policies, &end), func(p *policy.Policy) bool {
-		return p != e.catalog.exemptions.resolved
-	}) {
+	if e.selectsNode(v) {
 		node.enforced, node.audited = e.compiler.setsOf(e.state.policies, end)
 		node.lifelines = e.lifelineSet(end)
 		node.scope = e.state.primary.scope(e.state.policies, end)
@@ -318,6 +315,14 @@ func (e *enforcer) desiredSubjects(v view) (all []desiredSubject) {
 		all = append(all, tr)
 	}
 	return all
+}
+
+// selectsNode reports whether the node has a policy, apart from what is always allowed.
+func (e *enforcer) selectsNode(v view) bool {
+	end := policy.Node(v.cluster, v.node, e.cfg.Node.Address)
+	return slices.ContainsFunc(policy.Selecting(e.state.policies, &end), func(p *policy.Policy) bool {
+		return p != e.catalog.exemptions.resolved
+	})
 }
 
 // publishSnapshot publishes the applied state if it has changed.

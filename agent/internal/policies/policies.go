@@ -20,7 +20,6 @@ import (
 	"causeway/datapath"
 	"causeway/identity"
 	"causeway/internal/problem"
-	"causeway/internal/wait"
 	"causeway/k8s/watch"
 	"causeway/kvstore"
 	"causeway/observe/api"
@@ -203,40 +202,6 @@ func (f *snapshot) listProblems() problem.List {
 	failures := slices.Sorted(maps.Values(f.problems))
 	all := append(modeProblems(f.mode), problem.Reported(problem.Policy, failures...)...)
 	return all[:min(len(all), maxProblems)]
-}
-
-const (
-	// admitTimeout is how long a new pod waits for its policies. The CNI plugin
-	// retries.
-	admitTimeout = 10 * time.Second
-	// identityPropagationDelay lets a new identity reach all nodes, which drop
-	// its packets until then.
-	identityPropagationDelay = 100 * time.Millisecond
-)
-
-// Admit blocks until a new pod's policies are enforced.
-func (p *Policies) Admit(ctx context.Context, ep identity.Endpoint) error {
-	ctx, cancel := context.WithTimeout(ctx, admitTimeout)
-	defer cancel()
-	if k := p.cfg.Kubernetes; k != nil {
-		if err := k.Await(ctx, ep.Namespace, ep.Sandbox != ""); err != nil {
-			return api.Unavailable("pod %s is waiting for its network policies: %w", ep.ID(), err)
-		}
-	}
-	now, err := p.current(ctx)
-	if err != nil {
-		return err
-	}
-	if len(now.policies) > 0 {
-		delay := identityPropagationDelay
-		t := p.cfg.Tables
-		key := t.Identities.Key(identity.Identity{Number: ep.Identity})
-		if row, _, ok := t.Identities.Get(t.DB.ReadTxn(), t.Identities.ByKey(key)); ok {
-			delay -= max(0, time.Since(row.Status().At))
-		}
-		wait.Sleep(ctx, delay)
-	}
-	return now.unenforced[ep.ID()]
 }
 
 // current waits until the tables' current contents are applied, and returns the

@@ -106,7 +106,7 @@ static __always_inline const struct backend *first_choice(const struct frontend 
 	if (!*number && (f->flags & FRONTEND_SPLIT))
 		*number = split_choose(f->service, split_pick(f->service, 0));
 	if (*number)
-		backend = bpf_map_lookup_elem(&backends, number);
+		backend = lazy_lookup(&backends_slot, number);
 	return backend ?: service_choose(f, number);
 }
 

@@ -139,7 +139,7 @@ __noinline int search_consider(void)
 
 	if (!s)
 		return PENALTY_EXCLUDED;
-	number = s->in_split ? lazy_lookup(&cluster_slots_slot, &s->slot) : bpf_map_lookup_elem(&slots, &s->slot);
+	number = s->in_split ? lazy_lookup(&cluster_slots_slot, &s->slot) : lazy_lookup(&slots_slot, &s->slot);
 	backend = number ? backend_of(s->slot.service, number) : NULL;
 	if (!backend || !replies_are_seen(backend->owner) || scope_hides(backend->owner, s->identity))
 		return PENALTY_EXCLUDED;
@@ -199,7 +199,7 @@ static long search_cluster(__u32 index, void *unused)
 	if (!s)
 		return 1;
 	at.service = s->frontend.service;
-	cluster = bpf_map_lookup_elem(&splits, &at);
+	cluster = lazy_lookup(&splits_slot, &at);
 	if (!cluster)
 		return 1;
 	if (!cluster->backends)

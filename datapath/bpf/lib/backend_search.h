@@ -15,8 +15,8 @@ struct backend_search {
 static long backend_search_slot(__u32 index, struct backend_search *search)
 {
 	const struct slot_key slot = { .service = search->service, .index = index, .group = search->group };
-	const __u32 *number = bpf_map_lookup_elem(&slots, &slot);
-	const struct backend *backend = number ? bpf_map_lookup_elem(&backends, number) : NULL;
+	const __u32 *number = lazy_lookup(&slots_slot, &slot);
+	const struct backend *backend = number ? lazy_lookup(&backends_slot, number) : NULL;
 
 	search->found = backend && ip_addr_equal(&backend->address, &search->address);
 	return !number || search->found;

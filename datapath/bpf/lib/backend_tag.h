@@ -61,8 +61,8 @@ __noinline int backends_compare(__u32 service, __u32 group)
 	if (!work)
 		return 0;
 	for (int i = 0; i < BACKENDS_COMPARED; i++, slot.index++) {
-		const __u32 *number = bpf_map_lookup_elem(&slots, &slot);
-		const struct backend *backend = number ? bpf_map_lookup_elem(&backends, number) : NULL;
+		const __u32 *number = lazy_lookup(&slots_slot, &slot);
+		const struct backend *backend = number ? lazy_lookup(&backends_slot, number) : NULL;
 		__u32 identity;
 
 		if (!backend)

@@ -64,7 +64,7 @@ static long port_try_slot(__u32 attempt, struct pod_search *search)
 	const __u32 *number;
 
 	search->slot.index = attempt < search->active ? (search->start + attempt) % search->active : attempt;
-	number = bpf_map_lookup_elem(&slots, &search->slot);
+	number = lazy_lookup(&slots_slot, &search->slot);
 	backend = number ? backend_of(search->slot.service, number) : NULL;
 	if (!backend || !is_pod_backend(backend))
 		return 0;

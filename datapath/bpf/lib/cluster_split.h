@@ -24,14 +24,7 @@ struct split {
 };
 
 /* By service and position in the list, from 0 without gaps. The group is 0. */
-struct {
-	__uint(type, BPF_MAP_TYPE_HASH);
-	__uint(max_entries, SPLITS_MAX);
-	__uint(map_flags, BPF_F_NO_PREALLOC);
-	__type(key, struct slot_key);
-	__type(value, struct split);
-	__uint(pinning, LIBBPF_PIN_BY_NAME);
-} splits SEC(".maps");
+LAZY_MAP(splits, BPF_MAP_TYPE_HASH, BPF_F_NO_PREALLOC, SPLITS_MAX, struct slot_key, struct split);
 
 /* The numbers of each listed cluster's active backends. The group is the cluster's ID. */
 LAZY_MAP(cluster_slots, BPF_MAP_TYPE_HASH, BPF_F_NO_PREALLOC, SLOTS_MAX, struct slot_key, __u32);
@@ -47,7 +40,7 @@ struct split_draw {
 static long split_consider(__u32 index, struct split_draw *draw)
 {
 	const struct slot_key at = { .service = draw->service, .index = index };
-	const struct split *cluster = bpf_map_lookup_elem(&splits, &at);
+	const struct split *cluster = lazy_lookup(&splits_slot, &at);
 
 	if (!cluster)
 		return 1;

@@ -6,6 +6,10 @@
  * hash maps that the agent adds when open connections need the room. An entry never
  * moves, so a change of the limit cannot lose one.
  *
+ * Preallocation takes 20 MiB, so a table may begin without that map, and first is then NULL.
+ * The first extension takes the first segment's entries instead, and has room for them all.
+ * The agent creates the map when the table first grows.
+ *
  * ../../conntables.go pins the maps of both headers. */
 #pragma once
 
@@ -42,7 +46,7 @@ const __u32 conn_numbers[CONN_SEGMENTS] = { 0, 1, 2, 3 };
 
 static __always_inline void *conn_lookup(void *first, void *extensions, const void *key)
 {
-	void *entry = bpf_map_lookup_elem(first, key);
+	void *entry = first ? bpf_map_lookup_elem(first, key) : NULL;
 
 	for (int i = 0; !entry && i < CONN_SEGMENTS - 1; i++) {
 		void *extension = bpf_map_lookup_elem(extensions, &conn_numbers[i]);
@@ -56,7 +60,7 @@ static __always_inline void *conn_lookup(void *first, void *extensions, const vo
 
 static __always_inline void conn_delete(void *first, void *extensions, const void *key)
 {
-	long missing = bpf_map_delete_elem(first, key);
+	long missing = first ? bpf_map_delete_elem(first, key) : -1;
 
 	for (int i = 0; missing && i < CONN_SEGMENTS - 1; i++) {
 		void *extension = bpf_map_lookup_elem(extensions, &conn_numbers[i]);
@@ -74,15 +78,15 @@ static __always_inline bool conn_store(void *first, void *extensions, __u32 segm
 {
 	void *extension;
 
-	if (bpf_map_lookup_elem(extensions, &conn_numbers[0])) {
+	if (first && bpf_map_lookup_elem(extensions, &conn_numbers[0])) {
 		if (flags == BPF_ANY)
 			conn_delete(first, extensions, key);
 		else if (conn_lookup(first, extensions, key))
 			return false;
 	}
-	if (!segment)
+	if (!segment && first)
 		return !bpf_map_update_elem(first, key, entry, flags);
-	extension = bpf_map_lookup_elem(extensions, &conn_numbers[(segment - 1) % CONN_SEGMENTS]);
+	extension = bpf_map_lookup_elem(extensions, &conn_numbers[((segment ?: 1) - 1) % CONN_SEGMENTS]);
 	return extension && !bpf_map_update_elem(extension, key, entry, flags);
 }
 

@@ -1,18 +1,12 @@
 /* Frontends for external clients: node ports and external IPs. */
 #pragma once
 
+#include "lazy_map.h"
 #include "net.h"
 #include "services.h"
 #include "settings.h"
 
-struct {
-	__uint(type, BPF_MAP_TYPE_HASH);
-	__uint(max_entries, FRONTENDS_MAX);
-	__uint(map_flags, BPF_F_NO_PREALLOC);
-	__type(key, struct frontend_key);
-	__type(value, struct frontend);
-	__uint(pinning, LIBBPF_PIN_BY_NAME);
-} outside_frontends SEC(".maps");
+LAZY_MAP(outside_frontends, BPF_MAP_TYPE_HASH, BPF_F_NO_PREALLOC, FRONTENDS_MAX, struct frontend_key, struct frontend);
 
 static __always_inline bool outside_is_used(void)
 {
@@ -28,5 +22,5 @@ static __always_inline const struct frontend *outside_lookup(const struct ip_add
 		.cluster = CLUSTER_MESH,
 	};
 
-	return bpf_map_lookup_elem(&outside_frontends, &key);
+	return lazy_lookup(&outside_frontends_slot, &key);
 }

@@ -4,9 +4,9 @@
 #include "net.h"
 #include "protocols.h"
 
-/* Packets with fragments in flight. Preallocated like every LRU map: about 1 MiB per
- * object that includes it. */
-#define FRAGMENTED_MAX 8192
+/* Packets with fragments in flight. A packet's fragments arrive together, so few entries are
+ * in use. Preallocated like every LRU map: 240 KiB per object that includes it. */
+#define FRAGMENTED_MAX 2048
 
 /* The maximum time between a packet's fragments, in ns. An older entry belongs to
  * another packet with the same ID. */

@@ -35,14 +35,7 @@ enum gateway_kind {
 };
 
 /* Address to GATEWAY_VIRTUAL or GATEWAY_SOURCE. */
-struct {
-	__uint(type, BPF_MAP_TYPE_HASH);
-	__uint(max_entries, GATEWAY_ADDRESSES_MAX);
-	__uint(map_flags, BPF_F_NO_PREALLOC);
-	__type(key, struct ip_addr);
-	__type(value, __u8);
-	__uint(pinning, LIBBPF_PIN_BY_NAME);
-} gateway_ips SEC(".maps");
+LAZY_MAP(gateway_ips, BPF_MAP_TYPE_HASH, BPF_F_NO_PREALLOC, GATEWAY_ADDRESSES_MAX, struct ip_addr, __u8);
 
 struct gateway_port {
 	struct ip_addr address; /* all zeros for every address of this node */
@@ -60,7 +53,7 @@ static __always_inline bool gateway_is_used(void)
 /* Returns an address's enum gateway_kind, or 0. */
 static __always_inline __u8 gateway_kind_of(const struct ip_addr *a)
 {
-	const __u8 *kind = gateway_is_used() ? bpf_map_lookup_elem(&gateway_ips, a) : NULL;
+	const __u8 *kind = gateway_is_used() ? lazy_lookup(&gateway_ips_slot, a) : NULL;
 
 	return kind ? *kind : 0;
 }

@@ -6,6 +6,7 @@
 #pragma once
 
 #include "drops.h"
+#include "lazy_map.h"
 #include "net.h"
 #include "services.h"
 
@@ -33,14 +34,7 @@ struct l7_address_key {
 };
 
 /* The addresses with at least one L7 frontend. */
-struct {
-	__uint(type, BPF_MAP_TYPE_HASH);
-	__uint(max_entries, FRONTENDS_MAX);
-	__uint(map_flags, BPF_F_NO_PREALLOC);
-	__type(key, struct l7_address_key);
-	__type(value, __u8);
-	__uint(pinning, LIBBPF_PIN_BY_NAME);
-} l7_addresses SEC(".maps");
+LAZY_MAP(l7_addresses, BPF_MAP_TYPE_HASH, BPF_F_NO_PREALLOC, FRONTENDS_MAX, struct l7_address_key, __u8);
 
 static __always_inline bool l7_has_address(const struct ip_addr *a)
 {
@@ -49,7 +43,7 @@ static __always_inline bool l7_has_address(const struct ip_addr *a)
 		.cluster = CLUSTER_MESH,
 	};
 
-	return bpf_map_lookup_elem(&l7_addresses, &key);
+	return lazy_lookup(&l7_addresses_slot, &key);
 }
 
 /* Returns the proxy's listening socket for an address's family, or NULL. The caller

@@ -7,6 +7,7 @@
 #pragma once
 
 #include "l7.h"
+#include "lazy_map.h"
 #include "net.h"
 #include "services.h"
 
@@ -17,14 +18,7 @@ struct l7_target {
 };
 
 /* For frontends with FRONTEND_L7_TARGET. The key's cluster is 1 for an external frontend. */
-struct {
-	__uint(type, BPF_MAP_TYPE_HASH);
-	__uint(max_entries, FRONTENDS_MAX);
-	__uint(map_flags, BPF_F_NO_PREALLOC);
-	__type(key, struct frontend_key);
-	__type(value, struct l7_target);
-	__uint(pinning, LIBBPF_PIN_BY_NAME);
-} l7_targets SEC(".maps");
+LAZY_MAP(l7_targets, BPF_MAP_TYPE_HASH, BPF_F_NO_PREALLOC, FRONTENDS_MAX, struct frontend_key, struct l7_target);
 
 /* Returns where the proxy accepts a new connection to a frontend, or NULL if the
  * connection must be balanced at L4. */
@@ -32,7 +26,7 @@ static __always_inline const struct l7_target *l7_target_of(const struct fronten
 							    __be16 port, bool external)
 {
 	struct frontend_key key = { .address = *address, .port = port, .protocol = IPPROTO_TCP, .cluster = external };
-	const struct l7_target *target = bpf_map_lookup_elem(&l7_targets, &key);
+	const struct l7_target *target = lazy_lookup(&l7_targets_slot, &key);
 	const struct frontend *served;
 
 	if (!target)

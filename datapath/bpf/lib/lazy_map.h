@@ -1,7 +1,8 @@
 /* Maps that take no memory until a feature needs them; see ../../lazymap.go.
  *
  * A program is bound to its maps when it is loaded. It therefore reaches such a map through
- * an array of maps with one slot, which is empty until user space creates the map. */
+ * an array of maps with one slot, which is empty until user space creates the map.
+ * User space can also replace the map with a larger copy. */
 #pragma once
 
 #include "net.h"

@@ -3,6 +3,7 @@
  * function, so the backend does not depend on the node that a flow arrives at. */
 #pragma once
 
+#include "lazy_map.h"
 #include "nat.h"
 #include "net.h"
 #include "services.h"
@@ -24,14 +25,8 @@ struct maglev_page {
 };
 
 /* By service and page. The group is 0. */
-struct {
-	__uint(type, BPF_MAP_TYPE_HASH);
-	__uint(max_entries, MAGLEV_TABLES_MAX * MAGLEV_PAGES);
-	__uint(map_flags, BPF_F_NO_PREALLOC);
-	__type(key, struct slot_key);
-	__type(value, struct maglev_page);
-	__uint(pinning, LIBBPF_PIN_BY_NAME);
-} maglev SEC(".maps");
+LAZY_MAP(maglev, BPF_MAP_TYPE_HASH, BPF_F_NO_PREALLOC, MAGLEV_TABLES_MAX * MAGLEV_PAGES, struct slot_key,
+	 struct maglev_page);
 
 /* The finalizer of MurmurHash3. Nodes of different releases must agree, so neither this
  * nor maglev_hash may change. */
@@ -68,7 +63,7 @@ __noinline __u32 maglev_choose(const struct frontend *f, __u32 hash)
 		const struct backend *backend;
 
 		at.index = hash % MAGLEV_ENTRIES / MAGLEV_PAGE;
-		page = bpf_map_lookup_elem(&maglev, &at);
+		page = lazy_lookup(&maglev_slot, &at);
 		asm volatile("" : "+r"(entry)); /* The verifier does not know a remainder's bounds. */
 		if (!page || entry >= MAGLEV_PAGE)
 			return 0;

@@ -10,6 +10,7 @@
 
 #include "conn_table.h"
 #include "conn_tuple.h"
+#include "lazy_map.h"
 #include "net.h"
 
 /* Two entries per connection. Preallocated like every LRU map: about 20 MiB. */
@@ -63,13 +64,7 @@ struct nat {
 	__u64 seen;
 };
 
-struct {
-	__uint(type, BPF_MAP_TYPE_LRU_HASH);
-	__uint(max_entries, NAT_MAX);
-	__type(key, struct nat_tuple);
-	__type(value, struct nat);
-	__uint(pinning, LIBBPF_PIN_BY_NAME);
-} nat SEC(".maps");
+LAZY_MAP(nat, BPF_MAP_TYPE_LRU_HASH, 0, NAT_MAX, struct nat_tuple, struct nat);
 
 CONN_EXTENSIONS(conn_more_nat, struct nat_tuple, struct nat);
 
@@ -82,7 +77,18 @@ CONN_EXTENSIONS(conn_more_nat, struct nat_tuple, struct nat);
 
 static __always_inline struct nat *nat_lookup(const struct nat_tuple *key)
 {
-	return conn_lookup(&nat, &conn_more_nat, key);
+	return conn_lookup(lazy_map(&nat_slot), &conn_more_nat, key);
+}
+
+static __always_inline void nat_delete(const struct nat_tuple *key)
+{
+	conn_delete(lazy_map(&nat_slot), &conn_more_nat, key);
+}
+
+/* Like conn_store. */
+static __always_inline bool nat_store(__u32 segment, const void *key, const struct nat *entry, __u64 flags)
+{
+	return conn_store(lazy_map(&nat_slot), &conn_more_nat, segment, key, entry, flags);
 }
 
 static __always_inline bool nat_is_closed(const struct nat *reverse)

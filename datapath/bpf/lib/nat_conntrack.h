@@ -41,7 +41,7 @@
 /* Returns a connection's backend, or NULL if its Service no longer has it. */
 static __always_inline const struct backend *current_backend(const struct nat *client)
 {
-	const struct backend *backend = bpf_map_lookup_elem(&backends, &client->backend);
+	const struct backend *backend = lazy_lookup(&backends_slot, &client->backend);
 
 	if (!backend || !ip_addr_equal(&backend->address, &client->to.dst) || backend->port != client->to.dport ||
 	    is_replaced(&backend->address))
@@ -225,7 +225,7 @@ static __noinline bool nat_add_forward(struct nat_work *work, const struct conn_
 	work->entry.to = work->to;
 	work->entry.backend = work->backend;
 	work->entry.state &= ~NAT_OPENING;
-	if (conn_store(&nat, &conn_more_nat, conn_segment(w), &work->packet.tuple, &work->entry, BPF_ANY))
+	if (nat_store(conn_segment(w), &work->packet.tuple, &work->entry, BPF_ANY))
 		return true;
 	conn_count_rejection(CONN_NAT); /* An extension is out of memory. */
 	return false;

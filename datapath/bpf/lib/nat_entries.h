@@ -66,8 +66,8 @@ __noinline int nat_remove(void)
 	if (!entry)
 		return 0;
 	if (!nat_is_single(&w->view.key.tuple, entry) && nat_other_entry(w, entry))
-		conn_delete(&nat, &conn_more_nat, &w->other.tuple);
-	conn_delete(&nat, &conn_more_nat, &w->view.key.tuple);
+		nat_delete(&w->other.tuple);
+	nat_delete(&w->view.key.tuple);
 	return 0;
 }
 
@@ -131,7 +131,7 @@ __noinline int nat_add_single(__u32 lane)
 		return false;
 	w->view.key.tuple = work->key;
 	work->entry.seen = conn_stamp(w->now, w->slot);
-	return conn_commit(conn_store(&nat, &conn_more_nat, conn_segment(w), &work->key, &work->entry, BPF_ANY));
+	return conn_commit(nat_store(conn_segment(w), &work->key, &work->entry, BPF_ANY));
 }
 
 /* A pinned map may hold an untranslated connection as a bare key, with a value of zeros.
@@ -196,7 +196,7 @@ __noinline int nat_claim(int urgent)
 			return false;
 		nat_remove();
 	}
-	return conn_store(&nat, &conn_more_nat, conn_segment(w), &w->view.key, &work->entry, BPF_NOEXIST);
+	return nat_store(conn_segment(w), &w->view.key, &work->entry, BPF_NOEXIST);
 }
 
 /* Returns the source port for a try at a connection to work->to. A connection that keeps its

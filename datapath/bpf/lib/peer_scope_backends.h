@@ -50,7 +50,7 @@ struct scope_search {
 /* The bpf_loop callback for one slot. It is the last frame of a deep chain, so it calls nothing. */
 static long scope_try_slot(__u32 attempt, struct scope_search *search)
 {
-	const __u32 *number = bpf_map_lookup_elem(&slots, &search->slot);
+	const __u32 *number = lazy_lookup(&slots_slot, &search->slot);
 	const struct backend *backend = number ? backend_of(search->slot.service, number) : NULL;
 
 	if (backend && (!backend_is_scoped(backend) || is_exported(backend->owner, 0, search->identity))) {
@@ -89,7 +89,7 @@ static __always_inline const struct backend *scope_replace_backend(const struct 
 	if (!s)
 		return NULL;
 	if (f->split == SPLIT_STRICT && split_pick(f->service, 0))
-		return bpf_map_lookup_elem(&backends, number);
+		return lazy_lookup(&backends_slot, number);
 
 	found = scope_find_backend(f->service, GROUP_LOCAL, s->count[GROUP_LOCAL], identity, hash);
 	if (!found)
@@ -101,5 +101,5 @@ static __always_inline const struct backend *scope_replace_backend(const struct 
 	session = f->session_seconds ? lazy_lookup(&sessions_slot, client) : NULL;
 	if (session)
 		session->backend = *number;
-	return bpf_map_lookup_elem(&backends, number);
+	return lazy_lookup(&backends_slot, number);
 }

@@ -173,8 +173,8 @@ __noinline int slot_evaluate(__u64 set, struct question *q, const struct slot_ke
 	if (!q || !at)
 		return -1;
 	slot = *at;
-	number = bpf_map_lookup_elem(&slots, &slot);
-	backend = number ? bpf_map_lookup_elem(&backends, number) : NULL;
+	number = lazy_lookup(&slots_slot, &slot);
+	backend = number ? lazy_lookup(&backends_slot, number) : NULL;
 	if (!backend)
 		return -1;
 	q->peer.address = backend->address;

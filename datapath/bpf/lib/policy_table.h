@@ -5,6 +5,7 @@
 #include "conn_table.h"
 #include "conn_tuple.h"
 #include "drops.h"
+#include "lazy_map.h"
 #include "nat.h"
 #include "nat_packet.h"
 #include "net.h"
@@ -49,19 +50,13 @@ static __always_inline bool requires_authentication(const struct connection *c)
 }
 
 /* Keyed by the tuple of the pod's outgoing packets. */
-struct {
-	__uint(type, BPF_MAP_TYPE_LRU_HASH);
-	__uint(max_entries, CONNECTIONS_MAX);
-	__type(key, struct link_tuple);
-	__type(value, struct connection);
-	__uint(pinning, LIBBPF_PIN_BY_NAME);
-} policy_conns SEC(".maps");
+LAZY_MAP(policy_conns, BPF_MAP_TYPE_LRU_HASH, 0, CONNECTIONS_MAX, struct link_tuple, struct connection);
 
 CONN_EXTENSIONS(conn_more_policy, struct link_tuple, struct connection);
 
 static __always_inline struct connection *connection_lookup(const struct link_tuple *key)
 {
-	return conn_lookup(&policy_conns, &conn_more_policy, key);
+	return conn_lookup(lazy_map(&policy_conns_slot), &conn_more_policy, key);
 }
 
 /* Sets the state of a connection for which a packet has no entry. */
@@ -138,7 +133,7 @@ __noinline int connection_remove(void)
 	const struct conn_work *w = conn_scratch();
 
 	if (w)
-		conn_delete(&policy_conns, &conn_more_policy, &w->view.key);
+		conn_delete(lazy_map(&policy_conns_slot), &conn_more_policy, &w->view.key);
 	return 0;
 }
 
@@ -155,7 +150,8 @@ __noinline int connection_add(const struct link_tuple *key, const struct connect
 	w->view.key = *key;
 	entry = *c;
 	entry.allowed = conn_stamp(w->now, w->slot);
-	if (conn_commit(conn_store(&policy_conns, &conn_more_policy, conn_segment(w), &w->view.key, &entry, BPF_ANY)))
+	if (conn_commit(conn_store(lazy_map(&policy_conns_slot), &conn_more_policy, conn_segment(w), &w->view.key,
+				   &entry, BPF_ANY)))
 		return true;
 	conn_count_rejection(CONN_POLICY); /* An extension is out of memory. */
 	return false;

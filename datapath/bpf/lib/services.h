@@ -6,6 +6,7 @@
  * size: slots are numbered without gaps, and the last one fills a removed one. */
 #pragma once
 
+#include "lazy_map.h"
 #include "learned_addresses.h"
 #include "net.h"
 
@@ -122,23 +123,10 @@ struct {
 	__uint(pinning, LIBBPF_PIN_BY_NAME);
 } services SEC(".maps");
 
-struct {
-	__uint(type, BPF_MAP_TYPE_HASH);
-	__uint(max_entries, SLOTS_MAX);
-	__uint(map_flags, BPF_F_NO_PREALLOC);
-	__type(key, struct slot_key);
-	__type(value, __u32); /* number of the backend */
-	__uint(pinning, LIBBPF_PIN_BY_NAME);
-} slots SEC(".maps");
+/* The value is the number of a backend. */
+LAZY_MAP(slots, BPF_MAP_TYPE_HASH, BPF_F_NO_PREALLOC, SLOTS_MAX, struct slot_key, __u32);
 
-struct {
-	__uint(type, BPF_MAP_TYPE_HASH);
-	__uint(max_entries, BACKENDS_MAX);
-	__uint(map_flags, BPF_F_NO_PREALLOC);
-	__type(key, __u32);
-	__type(value, struct backend);
-	__uint(pinning, LIBBPF_PIN_BY_NAME);
-} backends SEC(".maps");
+LAZY_MAP(backends, BPF_MAP_TYPE_HASH, BPF_F_NO_PREALLOC, BACKENDS_MAX, __u32, struct backend);
 
 static __always_inline const struct frontend *frontend_lookup(const struct ip_addr *address, __be16 port, __u8 protocol)
 {
@@ -197,7 +185,7 @@ static __always_inline bool service_has_backends(const struct frontend *f)
  * The number may have been reassigned to another Service's backend since. */
 static __always_inline const struct backend *backend_of(__u32 service, const __u32 *number)
 {
-	const struct backend *backend = bpf_map_lookup_elem(&backends, number);
+	const struct backend *backend = lazy_lookup(&backends_slot, number);
 
 	return backend && backend->service == service && !is_replaced(&backend->address) ? backend : NULL;
 }
@@ -258,11 +246,11 @@ static __always_inline const struct backend *service_choose(const struct fronten
 
 		if (!service_pick_slot(f, &slot))
 			return NULL;
-		id = bpf_map_lookup_elem(&slots, &slot);
+		id = lazy_lookup(&slots_slot, &slot);
 		if (!id)
 			continue;
 		*number = *id;
-		backend = bpf_map_lookup_elem(&backends, number);
+		backend = lazy_lookup(&backends_slot, number);
 		if (backend && !is_replaced(&backend->address))
 			return backend;
 	}

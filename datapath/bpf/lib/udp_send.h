@@ -131,7 +131,7 @@ __noinline int udp_is_taken(struct bpf_sock_addr *ctx, const struct udp_send *s)
 	key.cluster = SPACE_UDP_CHOICES;
 	choice = udp_choice_of(ctx, &key);
 	number = choice ? choice->number : 0;
-	backend = bpf_map_lookup_elem(&backends, &number);
+	backend = lazy_lookup(&backends_slot, &number);
 	return number == UDP_NO_SERVICE || (backend && ip_addr_equal(&backend->address, &s->real_address));
 }
 

@@ -194,6 +194,7 @@ __noinline int stand_in_restore(struct __sk_buff *skb, __u32 link)
 	reverse = nat_lookup(&work->packet.tuple);
 	if (!reverse || reverse->backend != link || nat_is_expired(reverse))
 		return false;
+	OPAQUE(work); /* Otherwise the compiler keeps pointers to its fields on the stack. */
 	/* A Service that nat_pods.h balances has another address, which later fragments would lack. */
 	if (!ip_addr_equal(&reverse->to.src, &work->packet.tuple.src))
 		return false;

@@ -1,4 +1,9 @@
 #!/bin/sh
+# Containers start faster with the small plugin.
+if [ "$(readlink /opt/cni/bin/causeway-cni)" = /usr/bin/clustermesh ]; then
+    ln -sf /usr/bin/causeway-cni /opt/cni/bin/causeway-cni
+fi
+
 # After an upgrade, restart only the services that are running. The kernel keeps
 # forwarding traffic meanwhile.
 if [ -d /run/systemd/system ]; then

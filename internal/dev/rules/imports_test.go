@@ -72,7 +72,7 @@ var forbidden = []struct{ folder, imports, why string }{
 var libraries = []struct{ prefix, folders, why string }{
 	{"github.com/cilium/ebpf", "datapath", "BPF maps have one writer"},
 	{"github.com/google/nftables", "tunnel", "the node's firewall has one writer"},
-	{"github.com/vishvananda", "datapath tunnel internal/routedump internal/dev testbed agent/internal/pathcheck/probebench", "only targets use netlink"},
+	{"github.com/vishvananda", "datapath tunnel internal/podend internal/routedump internal/dev testbed agent/internal/pathcheck/probebench", "only targets use netlink"},
 	{"golang.zx2c4.com/wireguard", "tunnel", "encryption is part of the tunnel"},
 	{"github.com/hashicorp/memberlist", "clustermesh/gossip", "gossip is one source among several"},
 	{"go.etcd.io", "kvstore/etcd kvstore/server kvstore/internal/protocol testbed/saveddata", "use the interface in kvstore, which has a fake"},

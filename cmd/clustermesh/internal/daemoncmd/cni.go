@@ -7,8 +7,6 @@ import (
 	"path/filepath"
 
 	"causeway/cmd/clustermesh/internal/cli"
-	"causeway/datapath"
-	"causeway/internal/version"
 	"causeway/k8s/cni"
 
 	"github.com/spf13/cobra"
@@ -18,10 +16,8 @@ import (
 // plugin's name. Its arguments are then in the environment.
 func RunIfPlugin() {
 	switch filepath.Base(os.Args[0]) {
-	case cni.Name:
-		os.Exit(cniPlugin().Run())
-	case cni.LoopbackName:
-		os.Exit(cni.Loopback{Look: lookAtInterface, Raise: datapath.RaiseLoopback}.Run())
+	case cni.Name, cni.LoopbackName:
+		os.Exit(cni.RunAs(os.Args[0]))
 	}
 }
 
@@ -43,22 +39,10 @@ The binary does the same when invoked as ` + cni.Name + `, for example through a
 		Hidden: true,
 		Args:   cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
-			if code := cniPlugin().Run(); code != 0 {
+			if code := cni.NewPlugin().Run(); code != 0 {
 				return &cli.ExitError{Code: code} // the plugin has printed the error
 			}
 			return nil
 		},
 	}
-}
-
-func cniPlugin() *cni.Plugin {
-	return &cni.Plugin{
-		Version: version.Current(), RetryTimeout: cni.DefaultRetryTimeout, Remove: datapath.DeletePodEnd,
-		Look: lookAtInterface,
-	}
-}
-
-func lookAtInterface(netns, name string) (cni.Interface, error) {
-	end, err := datapath.LookAtPodEnd(netns, name)
-	return cni.Interface(end), err
 }

@@ -65,7 +65,7 @@ policies select them. Needs root, and a running agent without Kubernetes.`,
 			if err != nil {
 				return err
 			}
-			file, err := network.Install(program, confDir, binDir)
+			file, err := network.Install(cni.ProgramBeside(program), confDir, binDir)
 			if err != nil {
 				return err
 			}

@@ -72,10 +72,11 @@ datapath and stops the proxies, which disconnects pods networked by Causeway.`,
 			if f.Mode != options.ModeCNI && f.Mode != options.ModeChained {
 				return cli.UsageError("invalid --mode %q: must be %s or %s", f.Mode, options.ModeCNI, options.ModeChained)
 			}
-			var err error
-			if f.Program, err = os.Executable(); err != nil {
+			self, err := os.Executable()
+			if err != nil {
 				return fmt.Errorf("locate this binary: %w", err)
 			}
+			f.Program = cni.ProgramBeside(self)
 			f.Stage = os.Getenv(install.EnvStage) != ""
 			for first := true; ; first = false {
 				// Exiting would put the pod in the kubelet's back-off, while other pods start.

@@ -33,7 +33,7 @@ func Binary(t testing.TB) string {
 	if binary := os.Getenv(BinaryVariable); binary != "" {
 		return binary
 	}
-	return build(t, "causeway/cmd/clustermesh", "-tags="+buildflags.ImageTags)
+	return build(t, "causeway/cmd/clustermesh", "-tags="+buildflags.ImageTags, "causeway/cmd/causeway-cni")
 }
 
 // WorkloadBinary returns the path of a static clustermesh binary for test pods. It has
@@ -130,10 +130,12 @@ func describe(t testing.TB, name string) {
 	}
 }
 
-func build(t testing.TB, pkg string, flags ...string) string {
+// build returns a package's program. more has flags, and then packages to build beside it.
+func build(t testing.TB, pkg string, more ...string) string {
 	t.Helper()
-	binary := filepath.Join(t.TempDir(), filepath.Base(pkg))
-	args := slices.Concat([]string{"build", "-ldflags=-s -w", "-o", binary}, flags, []string{pkg})
+	dir := t.TempDir()
+	binary := filepath.Join(dir, filepath.Base(pkg))
+	args := slices.Concat([]string{"build", "-ldflags=-s -w", "-o", dir + "/"}, more, []string{pkg})
 	cmd := exec.CommandContext(t.Context(), "go", args...)
 	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
 	_, err := kubeadm.Output(cmd)

@@ -1,4 +1,8 @@
-package datapath
+//go:build linux
+
+// Package podend inspects and changes an interface inside a pod's network namespace. It is
+// apart from the datapath so that the CNI plugin, which starts for every pod, stays small.
+package podend
 
 import (
 	"errors"
@@ -9,10 +13,12 @@ import (
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
+
+	"causeway/internal/routedump"
 )
 
-// PodEnd describes an interface inside a pod's network namespace.
-type PodEnd struct {
+// Interface describes an interface inside a pod's network namespace.
+type Interface struct {
 	MAC string
 	MTU int // in bytes
 	Up  bool
@@ -22,21 +28,21 @@ type PodEnd struct {
 	Gateways []netip.Addr
 }
 
-// LookAtPodEnd inspects an interface in the network namespace at path. The
+// Look inspects an interface in the network namespace at path. The
 // error wraps fs.ErrNotExist if either does not exist.
-func LookAtPodEnd(path, name string) (PodEnd, error) {
-	pod, link, err := openPodEnd(path, name)
+func Look(path, name string) (Interface, error) {
+	pod, link, err := Open(path, name)
 	if err != nil {
-		return PodEnd{}, err
+		return Interface{}, err
 	}
 	defer pod.Close()
-	end := PodEnd{
+	end := Interface{
 		MAC: link.Attrs().HardwareAddr.String(), MTU: link.Attrs().MTU,
 		Up: link.Attrs().OperState == netlink.OperUp,
 	}
-	addresses, err := Dump(func() ([]netlink.Addr, error) { return pod.AddrList(link, netlink.FAMILY_ALL) })
+	addresses, err := routedump.Retry(func() ([]netlink.Addr, error) { return pod.AddrList(link, netlink.FAMILY_ALL) })
 	if err != nil {
-		return PodEnd{}, fmt.Errorf("listing the addresses of %s in %s: %w", name, path, err)
+		return Interface{}, fmt.Errorf("listing the addresses of %s in %s: %w", name, path, err)
 	}
 
 	for _, a := range addresses {
@@ -45,9 +51,9 @@ func LookAtPodEnd(path, name string) (PodEnd, error) {
 		}
 	}
 
-	routes, err := Dump(func() ([]netlink.Route, error) { return pod.RouteList(link, netlink.FAMILY_ALL) })
+	routes, err := routedump.Retry(func() ([]netlink.Route, error) { return pod.RouteList(link, netlink.FAMILY_ALL) })
 	if err != nil {
-		return PodEnd{}, fmt.Errorf("listing the routes of %s in %s: %w", name, path, err)
+		return Interface{}, fmt.Errorf("listing the routes of %s in %s: %w", name, path, err)
 	}
 
 	for _, r := range routes {
@@ -66,10 +72,10 @@ func isDefault(r netlink.Route) bool {
 	return bits == 0
 }
 
-// DeletePodEnd deletes a veth pair from inside the pod. It fails for other
+// Delete deletes a veth pair from inside the pod. It fails for other
 // interface types, and does nothing if the namespace or interface is missing.
-func DeletePodEnd(path, name string) error {
-	pod, link, err := openPodEnd(path, name)
+func Delete(path, name string) error {
+	pod, link, err := Open(path, name)
 	if errors.Is(err, os.ErrNotExist) {
 		return nil
 	}
@@ -87,9 +93,9 @@ func DeletePodEnd(path, name string) error {
 	return nil
 }
 
-// openPodEnd returns a netlink handle for a network namespace, and an interface
+// Open returns a netlink handle for a network namespace, and an interface
 // in it. The caller must close the handle.
-func openPodEnd(path, name string) (*netlink.Handle, netlink.Link, error) {
+func Open(path, name string) (*netlink.Handle, netlink.Link, error) {
 	ns, err := netns.GetFromPath(path)
 	if err != nil {
 		return nil, nil, fmt.Errorf("opening the network namespace %s: %w", path, err)
@@ -103,7 +109,7 @@ func openPodEnd(path, name string) (*netlink.Handle, netlink.Link, error) {
 	link, err := pod.LinkByName(name)
 	if err != nil {
 		pod.Close()
-		if isLinkNotFound(err) {
+		if errors.As(err, &netlink.LinkNotFoundError{}) {
 			err = os.ErrNotExist
 		}
 		return nil, nil, fmt.Errorf("finding %s in %s: %w", name, path, err)

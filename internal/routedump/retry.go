@@ -1,4 +1,6 @@
-package datapath
+//go:build linux
+
+package routedump
 
 import (
 	"errors"
@@ -9,10 +11,10 @@ import (
 // dumpTries limits the attempts at an interrupted netlink dump.
 const dumpTries = 10
 
-// Dump runs a netlink dump, and retries if a concurrent change may have left it
+// Retry runs any netlink dump, and retries if a concurrent change may have left it
 // incomplete (NLM_F_DUMP_INTR, netlink(7)), as pod churn often does. It fails
 // if every attempt is interrupted.
-func Dump[T any](list func() ([]T, error)) (got []T, err error) {
+func Retry[T any](list func() ([]T, error)) (got []T, err error) {
 	for range dumpTries {
 		got, err = list()
 		if !errors.Is(err, netlink.ErrDumpInterrupted) {

@@ -1,10 +1,12 @@
-package datapath
+//go:build linux
+
+package podend
 
 import "fmt"
 
 // RaiseLoopback brings up lo in the network namespace at path.
 func RaiseLoopback(path string) error {
-	pod, link, err := openPodEnd(path, "lo")
+	pod, link, err := Open(path, "lo")
 	if err != nil {
 		return err
 	}
