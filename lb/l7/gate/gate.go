@@ -46,6 +46,9 @@ type Gate struct {
 	// invalidates the cached verdicts.
 	inUse atomic.Bool
 	epoch atomic.Uint64
+	// generation is the kernel's, as last read.
+	generation atomic.Uint64
+	shared     sharedVerdicts
 
 	mu      sync.Mutex
 	dir     string

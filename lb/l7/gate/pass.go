@@ -28,9 +28,13 @@ type Pass struct {
 	OfNode bool
 	TLS    bool
 
-	mu       sync.Mutex
-	epoch    uint64
-	verdicts map[netip.AddrPort]*Verdict
+	mu    sync.Mutex
+	epoch uint64
+	// unrestricted replaces the verdicts of a pod without policies.
+	unrestricted bool
+	verdicts     map[netip.AddrPort]*Verdict
+	// evaluated is set after the first verdict.
+	evaluated bool
 }
 
 // Service returns the Pass for a connection to a service, where policy may
@@ -52,6 +56,8 @@ type Verdict struct {
 	sets              []*policy.Set
 	kernel            Kernel
 	gate              *Gate
+	// answers is nil unless the verdict is shared.
+	answers *recentAnswers
 }
 
 var allowAll = &Verdict{enforced: policy.Permit{Allowed: true}, audited: policy.Permit{Allowed: true}}
@@ -66,41 +72,103 @@ func (p *Pass) Verdict(backend netip.AddrPort) *Verdict {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
-	if epoch := p.gate.epoch.Load(); epoch != p.epoch || p.verdicts == nil {
-		p.epoch, p.verdicts = epoch, map[netip.AddrPort]*Verdict{}
+	if epoch := p.gate.epoch.Load(); epoch != p.epoch {
+		p.epoch = epoch
+		p.unrestricted = false
+		clear(p.verdicts)
+	}
+	if p.unrestricted {
+		return allowAll
+	}
+	if v := p.verdicts[backend]; v != nil {
+		return v
 	}
 
-	v := p.verdicts[backend]
-	if v == nil {
-		var err error
-		if v, err = p.evaluate(backend); err != nil {
-			p.gate.log.Debug("denied a connection because its policy could not be evaluated",
-				"client", p.from, "error", err)
-			v = &Verdict{}
-		}
-		p.verdicts[backend] = v
+	v, err := p.findVerdict(backend)
+	if err != nil {
+		p.gate.log.Debug("denied a connection because its policy could not be evaluated",
+			"client", p.from, "error", err)
+		v = &Verdict{}
 	}
+	p.evaluated = true
+
+	if v == allowAll {
+		p.unrestricted = true
+		return v
+	}
+	if p.verdicts == nil {
+		p.verdicts = map[netip.AddrPort]*Verdict{}
+	}
+	p.verdicts[backend] = v
 	return v
 }
 
-func (p *Pass) evaluate(backend netip.AddrPort) (v *Verdict, err error) {
-	v = &Verdict{gate: p.gate,
-		Direction: policy.Egress, Pod: p.from.Addr(), Peer: backend.Addr(), Protocol: p.protocol, Port: backend.Port()}
-	if p.OfNode {
-		v.PodIdentity = identity.Host
-	}
-
-	if v.kernel, err = p.gate.maps(); err != nil {
+// findVerdict returns another connection's verdict if there is one, and otherwise evaluates.
+func (p *Pass) findVerdict(backend netip.AddrPort) (*Verdict, error) {
+	g := p.gate
+	kernel, err := g.maps()
+	if err != nil {
 		return nil, err
 	}
-
-	if p.at.IsValid() {
-		if v.Flow, err = v.kernel.Detour(p.from, p.at, p.protocol); err != nil {
-			return nil, err
-		}
+	flow, err := p.flowTo(kernel, backend)
+	if err != nil {
+		return nil, err
+	}
+	reader, canShare := kernel.(generationReader)
+	if !canShare {
+		return p.evaluate(kernel, flow)
 	}
 
-	s, err := v.kernel.Standing(&v.Flow)
+	// A change reaches an open connection within a tick, and a new one at once.
+	at := stamp{p.epoch, g.generation.Load()}
+	if !p.evaluated {
+		if at.generation, err = reader.Generation(); err != nil {
+			return nil, err
+		}
+		g.generation.Store(at.generation)
+	}
+
+	ofPod := !p.at.IsValid() && !p.OfNode
+	if ofPod && g.shared.get(at, podKey(flow.Pod)) != nil {
+		return allowAll, nil
+	}
+	if v := g.shared.get(at, flowKey(flow)); v != nil {
+		return v, nil
+	}
+
+	v, err := p.evaluate(kernel, flow)
+	switch {
+	case err != nil:
+		return nil, err
+	case ofPod && v.sets[0] == noRules && v.sets[1] == noRules:
+		g.shared.put(at, podKey(flow.Pod), allowAll)
+		return allowAll, nil
+	case !v.dependsOnNames():
+		v.answers = new(recentAnswers)
+		g.shared.put(at, flowKey(flow), v)
+	}
+	return v, nil
+}
+
+// flowTo describes the connection. A redirected one is read each time, because the datapath
+// updates its peer's identity.
+func (p *Pass) flowTo(kernel Kernel, backend netip.AddrPort) (policy.Flow, error) {
+	if p.at.IsValid() {
+		return kernel.Detour(p.from, p.at, p.protocol)
+	}
+
+	flow := policy.Flow{
+		Direction: policy.Egress, Pod: p.from.Addr(), Peer: backend.Addr(), Protocol: p.protocol, Port: backend.Port(),
+	}
+	if p.OfNode {
+		flow.PodIdentity = identity.Host
+	}
+	return flow, nil
+}
+
+func (p *Pass) evaluate(kernel Kernel, flow policy.Flow) (*Verdict, error) {
+	v := &Verdict{Flow: flow, gate: p.gate, kernel: kernel}
+	s, err := kernel.Standing(&v.Flow)
 	if err != nil {
 		return nil, err
 	}
@@ -200,7 +268,22 @@ func (v *Verdict) HasServerNames() bool {
 
 // Admit temporarily allows the pod to reach addresses, to the extent that its
 // FQDN rules allow name.
-func (v *Verdict) Admit(name string, addresses []netip.Addr, ttl time.Duration) (err error) {
+func (v *Verdict) Admit(name string, addresses []netip.Addr, ttl time.Duration) error {
+	if v.answers == nil {
+		return v.admit(name, addresses, ttl)
+	}
+	if v.answers.has(name, addresses) {
+		return nil
+	}
+
+	err := v.admit(name, addresses, ttl)
+	if err == nil {
+		v.answers.add(name, addresses)
+	}
+	return err
+}
+
+func (v *Verdict) admit(name string, addresses []netip.Addr, ttl time.Duration) (err error) {
 	sets := v.sets
 	if cache, ok := v.kernel.(answerCache); ok && v.enforced.DNS && len(addresses) > 0 {
 		// The agent changes a pod's sets and then reads the cache. With the opposite
