@@ -58,7 +58,7 @@ type flowsPart struct {
 	// transport reaches other agents, through the service that also delivers their queries.
 	transport callback[flowTransport]
 	// serviceViews answers their polls for the Services.
-	serviceViews callback[func() []api.ServiceView]
+	serviceViews callback[func(only string) []api.ServiceView]
 
 	// buffer is nil if flows are off.
 	buffer *flow.Store
@@ -91,7 +91,9 @@ func (p *flowsPart) Start(_ context.Context, r *runner) error {
 	r.api.AddToBundle(p.addFailures)
 	r.api.AddRoutes(func(mux *http.ServeMux) { api.HandleObserver(mux, p.observer) })
 	r.api.AddRoutes(p.mesh.Handle)
-	r.api.AddClusterRoutes(func(mux *http.ServeMux) { sections.ListCluster(mux, api.PathStatus, p.mesh.Status) })
+	r.api.AddClusterRoutes(func(mux *http.ServeMux) {
+		sections.ListCluster(mux, api.PathStatus, func(r *http.Request) (*api.Status, error) { return p.mesh.Status(r.Context()) })
+	})
 	return nil
 }
 
@@ -120,7 +122,7 @@ func (p *flowsPart) newFanout(store *flow.Store) *fanout.Mesh {
 		Transport: func() fanout.Transport { return p.transport.get() },
 
 		Status:       p.server.Status,
-		ServiceViews: func() []api.ServiceView { return p.serviceViews.get()() },
+		ServiceViews: func(only string) []api.ServiceView { return p.serviceViews.get()(only) },
 
 		History:     p.history.NodeEvents,
 		Unreachable: p.unreachable,

@@ -166,7 +166,7 @@ type serviceAPIPart struct {
 	peers     *peers.Peers
 	fanout    *fanout.Mesh
 	// serviceViews is set here, for the polls of other nodes.
-	serviceViews *callback[func() []api.ServiceView]
+	serviceViews *callback[func(only string) []api.ServiceView]
 }
 
 func (p *serviceAPIPart) Start(_ context.Context, r *runner) error {

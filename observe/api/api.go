@@ -40,7 +40,7 @@ const (
 	PathCNI        = "/v1/cni"
 	PathIdentities = "/v1/identities"
 	PathAddresses  = "/v1/addresses"
-	// PathServices: POST Kubernetes manifests as YAML; DELETE …/NAMESPACE/NAME;
+	// PathServices: GET takes name, as in Client.ForService; POST Kubernetes manifests as YAML; DELETE …/NAMESPACE/NAME;
 	// POST …/NAMESPACE/NAME/try
 	PathServices = "/v1/services"
 	PathBPFLB    = "/v1/bpf/lb"

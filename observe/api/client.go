@@ -47,6 +47,8 @@ type Client struct {
 	prefix string // of every path
 	// wholeCluster is set by ForCluster.
 	wholeCluster bool
+	// service is the argument of ForService.
+	service string
 
 	http *http.Client
 	// slowHTTP is like http without responseHeaderTimeout, for requests that wait for

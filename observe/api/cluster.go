@@ -19,8 +19,20 @@ func (c *Client) ForCluster() *Client {
 	return &all
 }
 
-// scoped returns a path with its query, and with the scope of a client from ForCluster.
+// ForService returns a client whose lists and summaries of Services have only those with a NAME
+// or NAMESPACE/NAME, and their ServiceImports, which costs far less than all. It shares c's
+// connections. An agent of 0.6.0 still sends all.
+func (c *Client) ForService(name string) *Client {
+	one := *c
+	one.service = name
+	return &one
+}
+
+// scoped returns a path with its query, and with what ForCluster and ForService select.
 func (c *Client) scoped(path string, query url.Values) string {
+	if c.service != "" && (path == PathServices || path == PathServiceSummary) {
+		query.Set("name", c.service)
+	}
 	if c.wholeCluster && slices.Contains([]string{PathStatus, PathServices, PathServiceSummary}, path) {
 		query.Set("scope", string(flow.Cluster))
 	}

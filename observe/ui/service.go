@@ -111,7 +111,7 @@ func (s *server) servicePage(r *request) (*page, error) {
 	loading.Go(func() { peers = s.peerReports(r) })
 	details := each(r.mesh.views, func(at view) result[api.ServiceSummary] {
 		return detail(s, r, at, []string{"service", stored}, time.Second, func(ctx context.Context, c *api.Client) (api.ServiceSummary, error) {
-			summary, err := fetchSummary(ctx, c, stored)
+			summary, err := fetchSummary(ctx, c.ForService(v.Name), stored)
 			// The cache needs only the entries for importFor.
 			derived := lb.DerivedName(lb.ParseName(stored)).String()
 			summary.Global = slices.Clone(slices.DeleteFunc(summary.Global, func(g api.GlobalService) bool {

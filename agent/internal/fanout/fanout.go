@@ -53,8 +53,8 @@ type Config struct {
 	History func(period time.Duration) history.NodeEvents
 	// Status returns this node's status. With refresh, it first asks for the reports of others.
 	Status func(refresh bool) *api.Status
-	// ServiceViews returns how this node serves the Services.
-	ServiceViews func() []api.ServiceView
+	// ServiceViews returns how this node serves the Services that a name selects, or all if it is empty.
+	ServiceViews func(only string) []api.ServiceView
 	// Unreachable reports whether a peer is known not to respond. It may be nil.
 	Unreachable func(peer string) bool
 }
@@ -92,11 +92,11 @@ type Mesh struct {
 
 	summaries    shared[summaryKey, *summary]
 	statuses     shared[struct{}, *api.Status]
-	serviceViews shared[struct{}, *overview.ClusterViews]
+	serviceViews shared[string, *overview.ClusterViews]
 
 	// These have this node's parts of the polls. The key of ownStatuses is Config.Status's argument.
 	ownStatuses     shared[bool, *api.Status]
-	ownServiceViews shared[struct{}, digestedViews]
+	ownServiceViews shared[string, digestedViews]
 }
 
 var _ flow.Observer = (*Mesh)(nil)

@@ -126,7 +126,7 @@ func (m *Mesh) respondToPoll(ctx context.Context, req request, yield func(messag
 		return yieldDocument(incident.FindingsOf(status), yield)
 	}
 
-	d, err := m.differenceFrom(ctx, req.Digests)
+	d, err := m.differenceFrom(ctx, req.OnlyService, req.Digests)
 	if err != nil {
 		return err
 	}

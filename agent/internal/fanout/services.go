@@ -28,9 +28,12 @@ type difference struct {
 	Has   []api.ServiceView `json:"has,omitempty"`
 }
 
-// ServiceViews returns how the cluster's nodes serve the Services. The caller must not change it.
-func (m *Mesh) ServiceViews(ctx context.Context) (*overview.ClusterViews, error) {
-	return m.serviceViews.get(ctx, struct{}{}, m.pollServices)
+// ServiceViews returns how the cluster's nodes serve the Services that a name selects, or all if
+// it is empty. The caller must not change the result.
+func (m *Mesh) ServiceViews(ctx context.Context, only string) (*overview.ClusterViews, error) {
+	return m.serviceViews.get(ctx, only, func(ctx context.Context) (*overview.ClusterViews, time.Duration, error) {
+		return m.pollServices(ctx, only)
+	})
 }
 
 // digestedViews is a node's views, and the digest of each.
@@ -40,10 +43,10 @@ type digestedViews struct {
 }
 
 // ownViews returns this node's views, which the caller must not change.
-func (m *Mesh) ownViews(ctx context.Context) (digestedViews, error) {
-	return m.ownServiceViews.get(ctx, struct{}{}, func(context.Context) (digestedViews, time.Duration, error) {
+func (m *Mesh) ownViews(ctx context.Context, only string) (digestedViews, error) {
+	return m.ownServiceViews.get(ctx, only, func(context.Context) (digestedViews, time.Duration, error) {
 		began := time.Now()
-		own := digestedViews{views: m.cfg.ServiceViews()}
+		own := digestedViews{views: m.cfg.ServiceViews(only)}
 		for _, view := range own.views {
 			own.digests = append(own.digests, digestOf(view))
 		}
@@ -51,8 +54,8 @@ func (m *Mesh) ownViews(ctx context.Context) (digestedViews, error) {
 	})
 }
 
-func (m *Mesh) pollServices(ctx context.Context) (*overview.ClusterViews, time.Duration, error) {
-	own, err := m.ownViews(ctx)
+func (m *Mesh) pollServices(ctx context.Context, only string) (*overview.ClusterViews, time.Duration, error) {
+	own, err := m.ownViews(ctx, only)
 	if err != nil {
 		return nil, 0, err
 	}
@@ -64,7 +67,7 @@ func (m *Mesh) pollServices(ctx context.Context) (*overview.ClusterViews, time.D
 	}
 
 	sent := own.views[:min(len(own.views), maxDigests)]
-	req := request{Operation: readServices}
+	req := request{Operation: readServices, OnlyService: only}
 	for _, digest := range own.digests[:len(sent)] {
 		req.Digests = binary.BigEndian.AppendUint64(req.Digests, digest)
 	}
@@ -112,12 +115,12 @@ func digestOf(view api.ServiceView) uint64 {
 }
 
 // differenceFrom compares this node's views with another's digests.
-func (m *Mesh) differenceFrom(ctx context.Context, digests []byte) (d difference, err error) {
+func (m *Mesh) differenceFrom(ctx context.Context, only string, digests []byte) (d difference, err error) {
 	if len(digests)%digestSize != 0 {
 		return d, errors.New("rejected the request: its digests are malformed")
 	}
 
-	own, err := m.ownViews(ctx)
+	own, err := m.ownViews(ctx, only)
 	if err != nil {
 		return d, err
 	}

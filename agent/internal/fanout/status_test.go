@@ -135,7 +135,7 @@ func TestCostlyViewsAreNotMadeForEachPoll(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		const cost = 200 * time.Millisecond
 		var spent time.Duration
-		m := New(Config{ServiceViews: func() []api.ServiceView {
+		m := New(Config{ServiceViews: func(string) []api.ServiceView {
 			time.Sleep(cost)
 			spent += cost
 			return nil
@@ -143,7 +143,7 @@ func TestCostlyViewsAreNotMadeForEachPoll(t *testing.T) {
 
 		began := time.Now()
 		for range 60 {
-			_, err := m.differenceFrom(t.Context(), nil)
+			_, err := m.differenceFrom(t.Context(), "", nil)
 			must(t, err)
 			time.Sleep(time.Second / 2)
 		}
@@ -205,7 +205,9 @@ func sharesOf(service, cluster string) api.ServiceView {
 }
 
 func serving(views ...api.ServiceView) func(*Config, *peering.Config) {
-	return func(cfg *Config, _ *peering.Config) { cfg.ServiceViews = func() []api.ServiceView { return views } }
+	return func(cfg *Config, _ *peering.Config) {
+		cfg.ServiceViews = func(string) []api.ServiceView { return views }
+	}
 }
 
 func TestEveryNodeGivesTheClustersShares(t *testing.T) {
@@ -230,7 +232,7 @@ func TestEveryNodeGivesTheClustersShares(t *testing.T) {
 				{Name: cart.Port.Service},
 				{Name: web.Port.Service, Frontends: []api.Frontend{{ServicePort: web.Port, Serving: web.Serving}}},
 			}
-			views, err := n.ServiceViews(t.Context())
+			views, err := n.ServiceViews(t.Context(), "")
 			must(t, err)
 			views.Apply(services)
 			if services[0].Unanswered.Count == 0 {

@@ -54,6 +54,8 @@ type request struct {
 	Refresh bool `json:"refresh,omitempty"`
 	// Digests stand for the asking node's views of the Services.
 	Digests []byte `json:"digests,omitempty"`
+	// OnlyService is the argument of Config.ServiceViews.
+	OnlyService string `json:"onlyService,omitempty"`
 }
 
 // reader identifies a peer. The zero value is this cluster.

@@ -1,8 +1,6 @@
 package problems
 
 import (
-	"slices"
-
 	"causeway/agent/internal/outages"
 	"causeway/clustermesh/table"
 	"causeway/internal/problem"
@@ -17,11 +15,11 @@ func (t *Table) RegisterRules(tables *table.Tables, refusals *table.Refusals) {
 	t.RegisterSection(peers, peerProblems)
 	t.RegisterSection(bpfMaps, fullMaps)
 	t.RegisterSection(rows, func(s *api.Status) problem.List { return countTables(s, tables) })
-	t.RegisterSection(serviceRules, func(s *api.Status) problem.List {
-		txn := tables.DB.ReadTxn()
-		return slices.Concat(
-			failOpenProblems(txn, tables), ipFamilyProblems(txn, tables, s.Cluster), listRefusals(s, refusals))
-	})
+	t.RegisterSection(serviceRules, func(*api.Status) problem.List { return failOpenProblems(tables.DB.ReadTxn(), tables) })
+	t.RegisterSection(serviceRules, scanning(tables, func(s *api.Status) problem.List {
+		return ipFamilyProblems(tables.DB.ReadTxn(), tables, s.Cluster)
+	}))
+	t.RegisterSection(serviceRules, func(s *api.Status) problem.List { return listRefusals(s, refusals) })
 	t.RegisterSection(degradations, degraded)
-	t.RegisterSection(mismatches, func(s *api.Status) problem.List { return serviceMismatches(s, tables) })
+	t.RegisterSection(mismatches, scanning(tables, func(s *api.Status) problem.List { return serviceMismatches(s, tables) }))
 }

@@ -22,20 +22,21 @@ type Listing[T any] func() (T, []<-chan struct{}, error)
 
 // List serves a listing: once, or with ?watch=true again whenever it changes.
 func List[T any](mux *http.ServeMux, path string, source Listing[T]) {
-	mux.HandleFunc("GET "+path, func(w http.ResponseWriter, r *http.Request) { serveListing(w, r, source) })
+	mux.HandleFunc("GET "+path, func(w http.ResponseWriter, r *http.Request) { Serve(w, r, source) })
 }
 
 // ListCluster is List for what a poll of all nodes returns. A watch repeats the poll.
-func ListCluster[T any](mux *http.ServeMux, path string, poll func(context.Context) (T, error)) {
+func ListCluster[T any](mux *http.ServeMux, path string, poll func(*http.Request) (T, error)) {
 	mux.HandleFunc("GET "+path, func(w http.ResponseWriter, r *http.Request) {
-		serveListing(w, r, func() (T, []<-chan struct{}, error) {
-			state, err := poll(r.Context())
+		Serve(w, r, func() (T, []<-chan struct{}, error) {
+			state, err := poll(r)
 			return state, nil, err
 		})
 	})
 }
 
-func serveListing[T any](w http.ResponseWriter, r *http.Request, source Listing[T]) {
+// Serve is the handler of List, for a listing that depends on the request.
+func Serve[T any](w http.ResponseWriter, r *http.Request, source Listing[T]) {
 	if r.URL.Query().Get("watch") == "true" {
 		stream(w, r, source)
 		return

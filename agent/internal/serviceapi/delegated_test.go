@@ -20,7 +20,7 @@ func TestServicesOfKubeProxyHaveTheirBackends(t *testing.T) {
 		Cluster: "east", Name: name, Ports: []lb.ServicePort{{Protocol: l4.TCP, Port: 80}},
 	})
 	problem := func() string {
-		services, _, err := s.services()
+		services, _, err := s.services("")
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -27,13 +27,22 @@ func (s *API) namePods(service *api.Service) {
 	}
 }
 
-func (s *API) services() ([]api.Service, []<-chan struct{}, error) {
+// services lists those that a name selects, as in api.Client.ForService, or all if it is empty.
+func (s *API) services(only string) ([]api.Service, []<-chan struct{}, error) {
 	applied := []<-chan struct{}{s.Tables.Frontends.Answers(), s.Tables.Targets.Answers()}
 	txn := s.Tables.DB.ReadTxn()
 	declared, c1 := s.Tables.Services.AllWatch(txn)
 	frontends, c2 := s.Tables.Frontends.AllWatch(txn)
 	targets, c3 := s.Tables.Targets.AllWatch(txn)
 	routes, c4 := s.Tables.Routes.AllWatch(txn)
+	if only != "" {
+		names := s.selected(txn, only)
+		declared = rowsOf(txn, names, s.declarationsOf)
+		frontends = rowsOf(txn, names, s.Tables.FrontendsOf)
+		targets = rowsOf(txn, names, s.Tables.TargetsOf)
+		routes = rowsOf(txn, names, s.Tables.RoutesOf)
+	}
+
 	byName := map[lb.Name]*api.Service{}
 	at := func(name lb.Name) *api.Service {
 		if byName[name] == nil {

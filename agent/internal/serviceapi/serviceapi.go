@@ -59,7 +59,9 @@ type Paths interface {
 // Register adds the routes, and the Services in a support bundle.
 func (s *API) Register(r *sections.Registry) {
 	r.AddRoutes(func(mux *http.ServeMux) {
-		sections.List(mux, api.PathServices, s.services)
+		mux.HandleFunc("GET "+api.PathServices, func(w http.ResponseWriter, r *http.Request) {
+			sections.Serve(w, r, s.listing(selectionOf(r)))
+		})
 		mux.HandleFunc("GET "+api.PathServiceSummary, s.serviceSummary)
 		mux.HandleFunc("POST "+api.PathServices, s.applyServices)
 		mux.HandleFunc("DELETE "+api.PathServices+"/{namespace}/{name}", s.deleteService)
@@ -68,12 +70,18 @@ func (s *API) Register(r *sections.Registry) {
 
 	r.AddToBundle(func(_ context.Context, b *sections.Bundle) {
 		targets := s.Tables.Targets.NumObjects(s.Tables.DB.ReadTxn())
-		sections.AddList(b, "tables/services", sections.UpToLimit(targets, s.services))
+		sections.AddList(b, "tables/services", sections.UpToLimit(targets, s.listing("")))
 	})
 }
 
+func selectionOf(r *http.Request) string { return r.URL.Query().Get("name") }
+
+func (s *API) listing(only string) sections.Listing[[]api.Service] {
+	return func() ([]api.Service, []<-chan struct{}, error) { return s.services(only) }
+}
+
 func (s *API) serviceSummary(w http.ResponseWriter, r *http.Request) {
-	services, _, err := s.services()
+	services, _, err := s.services(selectionOf(r))
 	s.answerSummary(w, r, services, err)
 }
 

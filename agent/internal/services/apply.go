@@ -26,6 +26,8 @@ type plan struct {
 	unchanged []kvstore.Condition
 	// used holds the addresses in use. It is nil until an address is needed.
 	used map[netip.Addr]reservation
+	// reservedBy has the addresses that etcd has reserved, by owner.
+	reservedBy map[string][]netip.Addr
 }
 
 // reservation records which service has an address.
@@ -208,8 +210,8 @@ func (p *plan) checkIP(service lb.Service, ip netip.Addr) error {
 // release plans the release of a service's reserved addresses, except those in
 // keep. They are not reused within the same plan.
 func (p *plan) release(name lb.Name, keep []netip.Addr) {
-	for ip, r := range p.used {
-		if r.owner == name.String() && r.revision != 0 && !slices.Contains(keep, ip) {
+	for _, ip := range p.reservedBy[name.String()] {
+		if r := p.used[ip]; r.owner == name.String() && r.revision != 0 && !slices.Contains(keep, ip) {
 			p.ops = append(p.ops, kvstore.Op{Kind: kvstore.OpDelete, Key: reservationKey(p.Cluster.Name, ip)})
 		}
 	}
@@ -235,9 +237,12 @@ func (p *plan) loadReservations(ctx context.Context) error {
 		}
 	}
 
+	p.reservedBy = map[string][]netip.Addr{}
 	for _, entry := range entries {
 		if ip, err := netip.ParseAddr(strings.TrimPrefix(entry.Key, prefix)); err == nil {
-			p.used[ip] = reservation{owner: string(entry.Value), revision: entry.Revision}
+			owner := string(entry.Value)
+			p.used[ip] = reservation{owner: owner, revision: entry.Revision}
+			p.reservedBy[owner] = append(p.reservedBy[owner], ip)
 		}
 	}
 	return nil

@@ -80,6 +80,14 @@ func (r ServiceRef) OrDefault() lb.Name {
 	return lb.Name{Namespace: cmp.Or(r.Name.Namespace, "default"), Name: r.Name.Name}
 }
 
+// Query returns the argument of api.Client.ForService that selects all that r matches.
+func (r ServiceRef) Query() string {
+	if r.Name.Namespace == "" {
+		return r.Name.Name
+	}
+	return r.Name.String()
+}
+
 // Matches reports whether a list that is filtered by r has a Service. A name
 // without a namespace matches in all of them, and a name without
 // [lb.ImportSuffix] also matches the ServiceImport.

@@ -37,7 +37,7 @@ const (
 
 // troubleshootService diagnoses the Service and the ServiceImport that have a name.
 func (ts troubleshooter) troubleshootService(cmd *cobra.Command, c *api.Client, of lb.Name, from string, f render.Format) error {
-	services, err := c.Services(cmd.Context())
+	services, err := c.ForService(of.String()).Services(cmd.Context())
 	if err != nil {
 		return err
 	}
@@ -48,7 +48,8 @@ func (ts troubleshooter) troubleshootService(cmd *cobra.Command, c *api.Client, 
 	named := byName[lb.StoredName(of)]
 	imported := byName[lb.DerivedName(of)]
 	if named == nil && imported == nil {
-		return notFound(of, services)
+		elsewhere, _ := c.ForService(of.Name).Services(cmd.Context()) // They are only suggestions.
+		return notFound(of, elsewhere)
 	}
 	d, err := ts.diagnoseService(cmd, c, cmp.Or(named, imported), from)
 	if err != nil {

@@ -83,7 +83,7 @@ func serviceUnlessPeer(ctx context.Context, c *api.Client, s subject) subject {
 
 	// A Service in another namespace counts too: the error then names it.
 	ref := cli.ServiceRef{Name: s.name}
-	services, _ := c.Services(ctx)
+	services, _ := c.ForService(ref.Query()).Services(ctx)
 	if slices.ContainsFunc(services, func(service api.Service) bool { return ref.Matches(service.ShownName()) }) {
 		return subject{subjectService, ref.OrDefault()}
 	}

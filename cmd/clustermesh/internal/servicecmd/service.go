@@ -1,7 +1,9 @@
 package servicecmd
 
 import (
+	"context"
 	"fmt"
+	"iter"
 	"maps"
 	"slices"
 	"strings"
@@ -36,8 +38,12 @@ in which nodes serve it, the worst first. A warning names the nodes that did not
 --node, or on a node without a context, they are that node's alone.`,
 		Example:    "  clustermesh service list --node east/node1\n  clustermesh service list cart -n shop --watch",
 		ForCluster: true,
-		Get:        (*api.Client).Services,
-		Watch:      (*api.Client).WatchServices,
+		Get: func(c *api.Client, ctx context.Context) ([]api.Service, error) {
+			return c.ForService(named.Query()).Services(ctx)
+		},
+		Watch: func(c *api.Client, ctx context.Context) iter.Seq2[[]api.Service, error] {
+			return c.ForService(named.Query()).WatchServices(ctx)
+		},
 		Print: func(p *render.Printer, services []api.Service) {
 			printServices(p, services, e.Wide())
 			if len(services) > 0 && services[0].Unanswered.Count > 0 {

@@ -41,7 +41,7 @@ var routes = map[string]func(transport, *http.Request) (any, error){
 		if !t.owns(detail) {
 			detail = ""
 		}
-		summary, err := t.agent.ServiceSummary(r.Context(), detail)
+		summary, err := t.agent.ForService(r.URL.Query().Get("name")).ServiceSummary(r.Context(), detail)
 		return t.Services(summary), err
 	},
 	"GET " + api.PathHistory: func(t transport, r *http.Request) (any, error) {
