@@ -84,12 +84,10 @@ func ciliumPool(c *ClusterState) netip.Prefix {
 }
 
 func buildCilium(ctx context.Context, tell func(string, ...any)) (string, error) {
-	args := []string{"-tags=ipam_provider_operator"} // no cloud providers
-	// The largest dependencies compile faster without inlining and debug information.
-	for _, modules := range []string{"github.com/cilium/cilium", "k8s.io", "github.com/aws", "github.com/envoyproxy"} {
-		args = append(args, "-gcflags="+modules+"/...=-l -dwarf=false")
-	}
-	return buildTools(ctx, ciliumModule, tell, append(args, "tool")...)
+	const noCloudProviders = "-tags=ipam_provider_operator"
+	// This replaces the development flags, so that benchmarks compare code that was optimized alike.
+	const optimized = "-gcflags=all=-dwarf=false"
+	return buildTools(ctx, ciliumModule, tell, noCloudProviders, optimized, "tool")
 }
 
 // ciliumSource returns the directory of Cilium's module, which has its BPF source.

@@ -50,6 +50,9 @@ type ScaleOptions struct {
 	// Bundle is an optional file for the last agent's support bundle, whose
 	// profiles cover the burst.
 	Bundle string
+	// Inspect, if set, replaces the measurement of changes. It needs Peers, and is called once
+	// the agent has imported them.
+	Inspect func(ctx context.Context, node identity.NodeName) error
 	// KubernetesProgram and Binary as in [Options].
 	KubernetesProgram, Binary string
 	// Progress, if set, is called after each step. Calls are serialized.

@@ -118,6 +118,9 @@ func (b scaleBench) measureDirect(ctx context.Context, o ScaleOptions) (*ScaleRe
 	if err := m.waitInService(ctx); err != nil {
 		return nil, withLog(err, b.agentLog(measuredCluster, nodeName(1)))
 	}
+	if o.Inspect != nil {
+		return nil, o.Inspect(ctx, identity.NodeName{Cluster: measuredCluster, Node: nodeName(1)})
+	}
 	result, err := m.run(ctx, tell)
 	if err != nil {
 		return nil, err

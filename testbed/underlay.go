@@ -8,8 +8,8 @@ import (
 	"net"
 	"net/netip"
 
-	"causeway/datapath"
 	"causeway/datapath/bigtcp"
+	"causeway/internal/routedump"
 	"causeway/testbed/internal/host"
 	"causeway/testbed/internal/plan"
 
@@ -233,7 +233,7 @@ func (u underlayNetwork) setPorts(ports []string, up bool) error {
 func (u underlayNetwork) ports() ([]int, error) {
 	var indexes []int
 	err := host.WithHandle(u.ns, func(h *netlink.Handle) error {
-		links, err := datapath.Dump(h.LinkList)
+		links, err := routedump.Retry(h.LinkList)
 		for _, link := range links {
 			// Frames from the delay line's TAP interface have passed a port already.
 			if link.Attrs().MasterIndex != 0 && link.Type() != "tuntap" {

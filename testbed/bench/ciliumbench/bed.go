@@ -96,7 +96,7 @@ func (b *bed) fingerprint(o options) ([]byte, error) {
 	fmt.Fprint(h, manifest(false), manifest(true), meshManifest(east), meshManifest(west))
 	switch {
 	case b.side == cilium:
-		fmt.Fprint(h, ciliumSettings(o))
+		fmt.Fprint(h, ciliumSettings(o), o.replacesKubeProxy())
 	case !b.bare():
 		binary, err := os.ReadFile(o.binary)
 		if err != nil {

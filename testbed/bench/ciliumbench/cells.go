@@ -132,7 +132,7 @@ var (
 		nodePort:  {stream: {1.04, 1.01}, roundTrips: {1.08, 1.06}, connections: {0.92, 0.94}},
 		external:  {stream: {1.04, 1.02}, roundTrips: {1.09, 1.09}, connections: {1.10, 1.03}},
 	}
-	recordedNftables = map[workload][2]float64{stream: {0.95, 0.93}, roundTrips: {0.90, 0.86}, connections: {0.91, 0.82}}
+	recordedDefaults = [paths]map[workload][2]float64{}
 )
 
 func (c cell) gate(o options) benchgate.Gate {
@@ -140,8 +140,8 @@ func (c cell) gate(o options) benchgate.Gate {
 	if o.native {
 		ratios = recordedNative[c.path][c.workload]
 	}
-	if o.nftables && c.path == external {
-		ratios = recordedNftables[c.workload]
+	if !o.tuned {
+		ratios = recordedDefaults[c.path][c.workload]
 	}
 	// The confidence intervals reach 0.12 to either side.
 	g := benchgate.Gate{Recorded: ratios[0], Target: c.target(o.native), Tolerance: 0.15}

@@ -13,12 +13,15 @@ import (
 	"time"
 )
 
-// ciliumSettings are added to those of the test-bed's cilium-kpr network.
+// ciliumSettings are added to those of the test-bed's network.
 func ciliumSettings(o options) map[string]string {
-	// Conntrack uses jiffies, as Cilium's tuning guide recommends, if the kernel has
-	// /proc/schedstat.
-	settings := map[string]string{"enable-bpf-clock-probe": "true"}
-	if o.mesh { // The chart's defaults.
+	settings := map[string]string{}
+	if o.replacesKubeProxy() {
+		// Conntrack uses jiffies, as Cilium's tuning guide recommends, if the kernel has
+		// /proc/schedstat.
+		settings["enable-bpf-clock-probe"] = "true"
+	}
+	if !o.tuned { // The chart's defaults.
 		settings["enable-hubble"] = "true"
 		settings["bpf-map-dynamic-size-ratio"] = "0.0025"
 		return settings
@@ -44,7 +47,10 @@ func ciliumSettings(o options) map[string]string {
 
 // ciliumFlags are for "testbed up".
 func ciliumFlags(o options) []string {
-	flags := []string{"--bare", "--network=cilium-kpr"}
+	flags := []string{"--bare", "--network=cilium"}
+	if o.replacesKubeProxy() {
+		flags = []string{"--bare", "--network=cilium-kpr"}
+	}
 	for key, value := range ciliumSettings(o) {
 		flags = append(flags, "--cilium-config="+key+"="+value)
 	}
@@ -65,7 +71,7 @@ type ciliumStatus struct {
 	BigTCP               struct{ Enabled bool } `json:"ipv4-big-tcp"`
 }
 
-// check fails unless the agent uses its fast paths. It falls back to slower ones
+// check fails unless the agent uses the intended paths. It falls back to slower ones
 // when a requirement is missing.
 func (s ciliumStatus) check(o options) error {
 	routing := s.Routing.Nodes + " " + s.Routing.Tunnel
@@ -74,12 +80,19 @@ func (s ciliumStatus) check(o options) error {
 		routing = s.Routing.Nodes
 		wantRouting = "Native"
 	}
+	want := struct{ host, masquerading, replacement string }{"Legacy", "iptables", "False"}
+	if o.replacesKubeProxy() {
+		want.host = "BPF"
+		want.masquerading = "BPF"
+		want.replacement = "True"
+	}
+
 	for _, c := range []struct{ what, have, want string }{
-		{"host routing", s.Routing.Host, "BPF"},
+		{"host routing", s.Routing.Host, want.host},
 		{"routing", routing, wantRouting},
-		{"Hubble", fmt.Sprint(s.Hubble.State == "Ok"), fmt.Sprint(o.mesh)},
-		{"masquerading", s.Masquerading.Mode, "BPF"},
-		{"kube-proxy replacement", s.KubeProxyReplacement.Mode, "True"},
+		{"Hubble", fmt.Sprint(s.Hubble.State == "Ok"), fmt.Sprint(!o.tuned)},
+		{"masquerading", s.Masquerading.Mode, want.masquerading},
+		{"kube-proxy replacement", s.KubeProxyReplacement.Mode, want.replacement},
 		{"encryption", s.Encryption.Mode, "Disabled"},
 		{"BIG TCP", fmt.Sprint(s.BigTCP.Enabled), "false"},
 	} {

@@ -17,7 +17,7 @@ func TestLegacyHostRoutingIsRejected(t *testing.T) {
 		if err := json.Unmarshal([]byte(strings.Replace(doc, "MODE", mode, 1)), &status); err != nil {
 			t.Fatal(err)
 		}
-		if err := status.check(options{}); (err == nil) != ok {
+		if err := status.check(options{tuned: true}); (err == nil) != ok {
 			t.Errorf("host routing %q: %v", mode, err)
 		}
 	}

@@ -33,14 +33,17 @@ func datapathComparison(pattern *regexp.Regexp) (comparison, error) {
 		if err != nil {
 			return err
 		}
-		fmt.Printf("Medians of %d rounds of %v, with 95 %% confidence intervals. Native routing is %t. Causeway's masquerade.bpf is %t.\n\n",
-			o.rounds, o.length, o.native, !o.nftables)
+		fmt.Printf("Medians of %d rounds of %v, with 95 %% confidence intervals. Tuned: %t. Native routing: %t.\n\n",
+			o.rounds, o.length, o.tuned, o.native)
 		return report(os.Stdout, results, o)
 	}, nil
 }
 
 func (b *bed) setUpCluster(ctx context.Context, o options) error {
-	flags := [sides][]string{causeway: {"--encryption=off", "--big-tcp=off"}, cilium: ciliumFlags(o), host: {"--bare"}}[b.side]
+	flags := [sides][]string{cilium: ciliumFlags(o), host: {"--bare"}}[b.side]
+	if o.tuned && b.side == causeway {
+		flags = append(flags, "--encryption=off", "--big-tcp=off")
+	}
 	if o.native && b.side == causeway {
 		flags = append(flags, "--routing=hybrid")
 	}
@@ -54,7 +57,9 @@ func (b *bed) setUpCluster(ctx context.Context, o options) error {
 			b.testbed(ctx, "kill", "scheduler", cluster), b.testbed(ctx, "kill", "controller-manager", cluster),
 			b.testbed(ctx, "kill", "apiserver", cluster))
 	case causeway:
-		err = errors.Join(b.configureAgent(ctx, node1, o), b.configureAgent(ctx, node2, o))
+		if o.tuned {
+			err = errors.Join(b.tuneAgent(ctx, node1), b.tuneAgent(ctx, node2))
+		}
 	}
 	if err != nil {
 		return err
@@ -67,8 +72,8 @@ func (b *bed) setUpCluster(ctx context.Context, o options) error {
 	return nil
 }
 
-// configureAgent restarts a Causeway agent with the benchmark's settings.
-func (b *bed) configureAgent(ctx context.Context, node string, o options) error {
+// tuneAgent restarts a Causeway agent without flows, and with BPF masquerading.
+func (b *bed) tuneAgent(ctx context.Context, node string) error {
 	file := filepath.Join(b.dir, node, "agent.yaml")
 	doc, err := os.ReadFile(file)
 	if err != nil {
@@ -79,9 +84,7 @@ func (b *bed) configureAgent(ctx context.Context, node string, o options) error 
 		return fmt.Errorf("%s: %w", file, err)
 	}
 	config["flows"] = map[string]bool{"enabled": false}
-	if !o.nftables {
-		config["masquerade"] = map[string]bool{"bpf": true}
-	}
+	config["masquerade"] = map[string]bool{"bpf": true}
 	if doc, err = yaml.Marshal(config); err != nil {
 		return err
 	}

@@ -30,11 +30,11 @@ import (
 )
 
 type options struct {
-	binary, dir, cells   string
-	rounds               int
-	length               time.Duration
-	nftables, keep, down bool
-	splitStream, native  bool
+	binary, dir, cells  string
+	rounds              int
+	length              time.Duration
+	tuned, keep, down   bool
+	splitStream, native bool
 
 	mesh    bool
 	changes int
@@ -45,11 +45,11 @@ func main() {
 	var o options
 	flag.StringVar(&o.binary, "binary", "", "clustermesh binary to measure (default: build it)")
 	flag.StringVar(&o.dir, "dir", "/run/causeway/bench-cilium", "directory for the test-beds")
-	flag.StringVar(&o.cells, "cells", "", "regular expression that selects cells by WORKLOAD/PATH/POLICY, such as rr/external/none; with -mesh, it selects among idle, propagation, rates, rollout and deaths")
+	flag.StringVar(&o.cells, "cells", "", "regular expression that selects cells by WORKLOAD/PATH/POLICY, such as rr/external/none, or is burst for the start of 100 pods; with -mesh, it selects among idle, propagation, rates, rollout and deaths")
 	flag.IntVar(&o.rounds, "rounds", 84, "number of rounds; a multiple of 6 uses every order equally")
 	flag.DurationVar(&o.length, "time", 20*time.Millisecond, "duration of each sample")
-	flag.BoolVar(&o.nftables, "nftables", false, "let Causeway masquerade with nftables, its default, instead of BPF")
-	flag.BoolVar(&o.native, "native", false, "use native routing instead of VXLAN in both CNIs")
+	flag.BoolVar(&o.tuned, "tuned", false, "tune both CNIs for speed, instead of comparing their defaults")
+	flag.BoolVar(&o.native, "native", false, "with -tuned, use native routing instead of VXLAN in both CNIs")
 	flag.BoolVar(&o.mesh, "mesh", false, "compare with ClusterMesh, across two clusters")
 	flag.IntVar(&o.changes, "changes", 300, "with -mesh, the number of endpoint changes")
 	flag.DurationVar(&o.window, "window", 70*time.Second, "with -mesh, how long to observe the idle meshes and each death")
@@ -87,10 +87,14 @@ func (o options) comparison() (comparison, error) {
 		return nil, fmt.Errorf("a confidence interval needs at least %d rounds", minRounds)
 	case o.length <= 0 || o.window <= 0 || o.changes <= 0:
 		return nil, errors.New("-time, -window and -changes must be positive")
-	case o.mesh && (o.native || o.nftables):
-		return nil, errors.New("-native and -nftables do not apply between clusters")
+	case o.mesh && (o.native || o.tuned):
+		return nil, errors.New("-native and -tuned do not apply between clusters")
+	case o.native && !o.tuned:
+		return nil, errors.New("-native needs -tuned")
 	case o.mesh:
 		return meshComparison(pattern)
+	case o.cells == "burst":
+		return compareBursts, nil
 	}
 	return datapathComparison(pattern)
 }
@@ -124,7 +128,7 @@ func run(ctx context.Context, o options) (err error) {
 		defer os.RemoveAll(tmp)
 		o.binary = filepath.Join(tmp, "clustermesh")
 		log.Print("building clustermesh")
-		if _, err := output(exec.CommandContext(ctx, "go", "build", "-o", o.binary, "./cmd/clustermesh")); err != nil {
+		if _, err := output(exec.CommandContext(ctx, "go", "build", "-o", tmp+"/", "./cmd/clustermesh", "./cmd/causeway-cni")); err != nil {
 			return err
 		}
 	}
@@ -138,11 +142,14 @@ func run(ctx context.Context, o options) (err error) {
 }
 
 func (o options) masquerading() string {
-	if o.nftables {
-		return "nftables"
+	if o.tuned {
+		return "BPF"
 	}
-	return "BPF"
+	return "nftables"
 }
+
+// replacesKubeProxy reports whether Cilium has kube-proxy replacement, and the fast paths that need it.
+func (o options) replacesKubeProxy() bool { return o.tuned || o.mesh }
 
 func removeBeds(ctx context.Context, dir string, beds [sides]*bed) error {
 	var errs []error

@@ -107,7 +107,7 @@ func verifyMasquerading(r route, port int, o options) error {
 		return err
 	}
 	peer, err := r.server.call(request{Op: opPeer})
-	if err == nil && peer.Port >= firstNftablesPort != o.nftables {
+	if err == nil && peer.Port >= firstNftablesPort == o.tuned {
 		err = fmt.Errorf("the server sees source port %d, so %s did not masquerade", peer.Port, o.masquerading())
 	}
 	return err

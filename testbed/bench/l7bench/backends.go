@@ -17,19 +17,7 @@ func serveBackends() error {
 			if err != nil {
 				return err
 			}
-			go func() {
-				for {
-					c, err := ln.Accept()
-					if err != nil {
-						failed <- err
-						return
-					}
-					go func() {
-						defer c.Close()
-						_ = serve(c) // it ends when the proxy disconnects
-					}()
-				}
-			}()
+			go func() { failed <- acceptAll(ln, serve) }()
 		}
 		return nil
 	}
@@ -40,4 +28,18 @@ func serveBackends() error {
 		return err
 	}
 	return <-failed
+}
+
+// acceptAll serves a listener's connections until it fails.
+func acceptAll(listener net.Listener, serve func(net.Conn) error) error {
+	for {
+		c, err := listener.Accept()
+		if err != nil {
+			return err
+		}
+		go func() {
+			defer c.Close()
+			_ = serve(c) // it ends when the proxy disconnects
+		}()
+	}
 }

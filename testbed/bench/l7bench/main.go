@@ -17,6 +17,9 @@
 //
 // With -inspect it compares TLS inspection with haproxy terminating and
 // re-encrypting.
+//
+// With -nodes it measures the proxy of a test-bed's nodes instead, with the datapath and
+// policies, and also with sparse requests, new connections and DNS queries. That needs root.
 package main
 
 import (
@@ -41,7 +44,8 @@ func main() {
 	flag.StringVar(&o.command, "proxy", "", "`COMMAND` of one more proxy, which listens on 127.0.0.1:18085")
 	flag.StringVar(&o.only, "only", "", "run only the workloads whose title contains `TEXT`, such as \"64 KiB\"")
 	inspect := flag.Bool("inspect", false, "compare TLS inspection with haproxy")
-	role := flag.String("role", "", "of a child process: backend, tls-origin, net-http, inspecting-proxy, http1-client, http2-client, grpc-client or idle-client")
+	nodes := flag.Bool("nodes", false, "measure the proxy on the nodes of a test-bed")
+	role := flag.String("role", "", "of a child process: backend, tls-origin, net-http, inspecting-proxy, http1-client, http2-client, grpc-client, idle-client, pod-server or a load of -nodes")
 	target := flag.String("target", "", "address of the client's proxy, or directory of a server's configuration")
 	path := flag.String("path", "/small", "that the client asks for")
 	pid := flag.Int("pid", 0, "of the client's proxy")
@@ -64,11 +68,17 @@ func main() {
 		err = grpcClient(*target, *path, o.length)
 	case "idle-client":
 		err = idleClient(*target, o.idle)
+	case "pod-server":
+		err = servePod()
+	case busyLoad, sparseLoad, connectLoad, queryLoad:
+		err = runPodLoad(*role, *target, *pid, o.length)
 	case "":
 		ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 		defer stop()
 		runtime.LockOSThread() // for killWithParent
 		switch {
+		case *nodes:
+			err = benchNodes(ctx, o)
 		case *inspect:
 			err = benchInspection(ctx, o)
 		case o.routes > 0:

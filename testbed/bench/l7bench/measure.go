@@ -3,15 +3,14 @@ package main
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
+
+	"causeway/testbed/bench/internal/clibed"
 )
 
 // result is what a client process prints. Times are in microseconds.
@@ -84,23 +83,8 @@ func measure(ctx context.Context, l load, p proxy, o options) (sample, error) {
 	return sample{float64(r.Requests) / o.length.Seconds(), r.P50, r.P99, float64(after-max(before, r.CPU)) / 1000 / float64(r.Requests)}, nil
 }
 
-// cpu is the CPU time of a process, all its threads, in nanoseconds: the first field of each schedstat.
-func cpu(pid int) (total int64, err error) {
-	files, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/schedstat", pid))
-	if err == nil && len(files) == 0 {
-		err = errors.New("the proxy has ended")
-	}
-	for _, f := range files {
-		b, err := os.ReadFile(f)
-		if err != nil {
-			continue // a thread that has ended
-		}
-		ns, _, _ := strings.Cut(string(b), " ")
-		n, err := strconv.ParseInt(ns, 10, 64)
-		if err != nil {
-			return 0, fmt.Errorf("reading %s: %w", f, err)
-		}
-		total += n
-	}
-	return total, err
+// cpu is the CPU time of a process in nanoseconds.
+func cpu(pid int) (int64, error) {
+	used, err := clibed.CPU(pid)
+	return int64(used), err
 }
