@@ -123,6 +123,14 @@ func (s *connSet) track(conn net.Conn, client *connection) {
 	s.active[conn] = activeSocket{client: client}
 }
 
+// hasFewActive reports whether so few connections have a goroutine that their memory does not matter.
+func (s *connSet) hasFewActive() bool {
+	const few = 64
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return len(s.active) < few
+}
+
 // markUnrouted notes that a tracked client is served without a router.
 func (s *connSet) markUnrouted(conn net.Conn, port *balance.Port) {
 	s.mu.Lock()

@@ -26,6 +26,9 @@ func (p *proxy) accept(conn net.Conn) {
 		Conn: conn, Frontend: addrPort(conn.LocalAddr()), Address: addrPort(conn.RemoteAddr()),
 	}}
 	c.slot.Value = c
+
+	// Many clients close after one request, and would be parked only to be resumed for that.
+	c.client.Busy = p.conns.hasFewActive()
 	if p.admit(c) {
 		p.conns.begin()
 		go p.serveConn(c)

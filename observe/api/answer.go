@@ -27,7 +27,7 @@ func Answer(w http.ResponseWriter, body any, err error) {
 		w.WriteHeader(StatusOf(err))
 		body = Error{Message: err.Error()}
 	}
-	_ = json.NewEncoder(w).Encode(body)
+	_ = writeJSON(w, body)
 }
 
 // Milliseconds converts d to milliseconds with microsecond precision, for use in

@@ -330,7 +330,7 @@ func (c *Client) do(ctx context.Context, method, path, contentType string, body 
 	if out == nil {
 		return nil
 	}
-	if err := json.NewDecoder(resp.Body).Decode(out); err != nil {
+	if err := readJSON(resp.Body, out); err != nil {
 		return fmt.Errorf("read the response from the agent at %s to %s %s: %w", c.socket, method, path, err)
 	}
 	return nil

@@ -132,7 +132,12 @@ var (
 		nodePort:  {stream: {1.04, 1.01}, roundTrips: {1.08, 1.06}, connections: {0.92, 0.94}},
 		external:  {stream: {1.04, 1.02}, roundTrips: {1.09, 1.09}, connections: {1.10, 1.03}},
 	}
-	recordedDefaults = [paths]map[workload][2]float64{}
+	recordedDefaults = [paths]map[workload][2]float64{
+		sameNode:  {stream: {1.09, 1.08}, roundTrips: {1.20, 1.18}, connections: {1.61, 1.50}},
+		otherNode: {stream: {1.02, 1.00}, roundTrips: {1.03, 1.03}, connections: {1.84, 1.71}},
+		clusterIP: {stream: {1.06, 1.11}, roundTrips: {1.04, 1.05}, connections: {1.96, 1.81}},
+		external:  {stream: {0.99, 1.00}, roundTrips: {1.03, 0.98}, connections: {1.60, 1.35}},
+	}
 )
 
 func (c cell) gate(o options) benchgate.Gate {

@@ -23,10 +23,12 @@ const (
 )
 
 // datapathComparison compares the matching cells within one cluster.
-func datapathComparison(pattern *regexp.Regexp) (comparison, error) {
-	cells := slices.DeleteFunc(allCells(), func(c cell) bool { return !pattern.MatchString(c.String()) })
+func datapathComparison(o options, pattern *regexp.Regexp) (comparison, error) {
+	// kube-proxy serves node ports only on a node's primary IP, which is not in the external host's network.
+	all := slices.DeleteFunc(allCells(), func(c cell) bool { return c.path == nodePort && !o.replacesKubeProxy() })
+	cells := slices.DeleteFunc(slices.Clone(all), func(c cell) bool { return !pattern.MatchString(c.String()) })
 	if len(cells) == 0 {
-		return nil, fmt.Errorf("-cells matches none of %v", allCells())
+		return nil, fmt.Errorf("-cells matches none of %v", all)
 	}
 	return func(ctx context.Context, o options, beds [sides]*bed) error {
 		results, err := measure(ctx, o, beds, cells)
@@ -43,6 +45,8 @@ func (b *bed) setUpCluster(ctx context.Context, o options) error {
 	flags := [sides][]string{cilium: ciliumFlags(o), host: {"--bare"}}[b.side]
 	if o.tuned && b.side == causeway {
 		flags = append(flags, "--encryption=off", "--big-tcp=off")
+	} else if b.side == causeway {
+		flags = append(flags, "--encryption=inter-cluster") // Cilium does not encrypt by default.
 	}
 	if o.native && b.side == causeway {
 		flags = append(flags, "--routing=hybrid")

@@ -96,7 +96,7 @@ func (o options) comparison() (comparison, error) {
 	case o.cells == "burst":
 		return compareBursts, nil
 	}
-	return datapathComparison(pattern)
+	return datapathComparison(o, pattern)
 }
 
 func run(ctx context.Context, o options) (err error) {

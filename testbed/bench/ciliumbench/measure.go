@@ -92,8 +92,8 @@ func verifiedRoutes(ctx context.Context, o options, beds [sides]*bed, sc scenari
 			return routes, fmt.Errorf("%v: %w", b, err)
 		}
 	}
-	// With native routing, only Causeway's pods keep the tunnel's MTU.
-	if mss[causeway] > mss[cilium] || (mss[causeway] < mss[cilium] && !o.native) {
+	// Only Causeway's pods leave room for WireGuard by default, and for the tunnel with native routing.
+	if mss[causeway] > mss[cilium] || (mss[causeway] < mss[cilium] && o.tuned && !o.native) {
 		return routes, fmt.Errorf("the MSS is %d with Causeway, but %d with Cilium", mss[causeway], mss[cilium])
 	}
 	return routes, nil

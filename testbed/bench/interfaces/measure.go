@@ -122,6 +122,7 @@ func (m *measurement) run(ctx context.Context, names []string) (_ map[string]tim
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", title(name), err)
 		}
+		log.Printf("%s: %v", title(name), times[name].Round(time.Millisecond))
 	}
 	return times, nil
 }

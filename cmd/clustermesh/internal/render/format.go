@@ -1,11 +1,10 @@
 package render
 
 import (
+	"bufio"
 	"encoding/json"
 	"fmt"
 	"io"
-
-	"sigs.k8s.io/yaml"
 )
 
 // Format is the value of -o.
@@ -34,15 +33,14 @@ const (
 func Encode(w io.Writer, f Format, v any, stream bool) error {
 	switch {
 	case f == FormatYAML:
-		doc, err := yaml.Marshal(v)
-		if err != nil {
+		buffered := bufio.NewWriter(w)
+		if stream {
+			buffered.WriteString("---\n")
+		}
+		if err := writeYAML(buffered, v); err != nil {
 			return err
 		}
-		if stream {
-			doc = append([]byte("---\n"), doc...)
-		}
-		_, err = w.Write(doc)
-		return err
+		return buffered.Flush()
 	case stream:
 		return json.NewEncoder(w).Encode(v)
 	}
