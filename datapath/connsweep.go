@@ -66,7 +66,9 @@ func (t *connTable) adopt(later time.Duration) (err error) {
 		r := t.request(job, later)
 		for segment, keys := range t.keys(t, &err) {
 			segment = min(segment, t.segments-1) // The first extension may have no ledger of its own yet.
-			r.Ledger, r.First, r.Count = t.ledger(segment), t.sizes[segment], uint32(len(keys))/t.first.keySize
+			r.Ledger = t.ledger(segment)
+			r.First = t.sizes[segment]
+			r.Count = uint32(len(keys)) / t.first.keySize
 			if err := t.run(r, keys); err != nil {
 				return err
 			}

@@ -118,7 +118,8 @@ func newMaps(all *bpfMaps) *Maps {
 	m.activity.m = all.NodeActivity
 	m.compact.m, m.settings.m = all.CompactPeers, all.ConnSettings
 	m.udpPeers, m.udpShares.m, m.losses = all.UdpPeers, all.UdpShares, all.MapLosses
-	m.tcpPeers, m.translations.m = all.TcpPeers, all.Translations
+	m.tcpPeers = all.TcpPeers
+	m.translations.m = all.Translations
 	m.attempts.m = all.Attempts
 	m.ranges.m = all.AliasRanges
 	m.learned.m = all.Learned

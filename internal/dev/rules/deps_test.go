@@ -27,7 +27,7 @@ var heavy = []struct {
 			"agent", "agent/internal/health", "agent/internal/gate", "agent/internal/gateway/objects",
 			"agent/internal/pods", "agent/internal/policies", "agent/internal/services", "cmd/...",
 			"deploy/...", "k8s/gatewaycheck", "k8s/...", "testbed", "k8s/uiaccess",
-			"agent/host/hostgroup", "agent/internal/hostservices", "testbed/saveddata/...",
+			"agent/host/hostgroup", "agent/internal/hostservices", "testbed/saveddata/...", "testbed/bench/interfaces",
 		},
 		instead: "pass rows or API types, and keep the client in k8s/",
 	},
