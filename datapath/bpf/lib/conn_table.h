@@ -77,6 +77,7 @@ static __always_inline bool conn_store(void *first, void *extensions, __u32 segm
 				       const void *entry, __u64 flags)
 {
 	void *extension;
+	__u64 index;
 
 	if (first && bpf_map_lookup_elem(extensions, &conn_numbers[0])) {
 		if (flags == BPF_ANY)
@@ -86,7 +87,10 @@ static __always_inline bool conn_store(void *first, void *extensions, __u32 segm
 	}
 	if (!segment && first)
 		return !bpf_map_update_elem(first, key, entry, flags);
-	extension = bpf_map_lookup_elem(extensions, &conn_numbers[((segment ?: 1) - 1) % CONN_SEGMENTS]);
+
+	index = (segment ?: 1) - 1;
+	OPAQUE(index); /* Otherwise the compiler omits the bound, which Linux 6.1 cannot derive. */
+	extension = bpf_map_lookup_elem(extensions, &conn_numbers[index % CONN_SEGMENTS]);
 	return extension && !bpf_map_update_elem(extension, key, entry, flags);
 }
 
