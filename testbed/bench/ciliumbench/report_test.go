@@ -34,7 +34,7 @@ func TestReportJudgesPairedRatios(t *testing.T) {
 		{result{cell{stream, scenario{}}, drifting(9, 0.9, 0.9, 0.9, 0.9, 0.9)}, "| 1.05 **missed**, within noise |", false},
 	} {
 		var out strings.Builder
-		if err := report(&out, []result{c.result}, options{}); (err == nil) != c.passes || !strings.Contains(out.String(), c.want) {
+		if err := report(&out, []result{c.result}, options{tuned: true}); (err == nil) != c.passes || !strings.Contains(out.String(), c.want) {
 			t.Errorf("want %s, got %v:\n%s", c.want, err, &out)
 		}
 	}
