@@ -41,11 +41,15 @@ type network struct {
 	addresses map[identity.NodeName]netip.Addr
 	rtt       time.Duration
 	loss      float64 // in each direction
-	cut       map[identity.NodeName]bool
-	activity  map[netip.Addr]Activity
-	probes    map[identity.NodeName]int
-	verdicts  map[identity.NodeName]Verdict
-	changes   int
+	// gaps, if set, replaces the random loss: it has the numbers of probes that the victim
+	// loses between its replies, and is used in rotation. lost counts the current gap.
+	gaps     []int
+	lost     int
+	cut      map[identity.NodeName]bool
+	activity map[netip.Addr]Activity
+	probes   map[identity.NodeName]int
+	verdicts map[identity.NodeName]Verdict
+	changes  int
 	// failed has every node that was ever found unreachable.
 	failed map[identity.NodeName]bool
 	// stall suspends the agent at its next read of the activity, until resumeAt.
@@ -169,7 +173,7 @@ func (n *network) probe(node *identity.Node, nonce uint64) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.probes[node.NodeName()]++
-	if c := n.checker; !n.cut[node.NodeName()] && n.random.Float64() >= n.loss && n.random.Float64() >= n.loss {
+	if c := n.checker; !n.cut[node.NodeName()] && n.delivers(node.NodeName()) {
 		// Probes go to the pod network address, so they find a node that has moved.
 		from := n.addresses[node.NodeName()]
 		time.AfterFunc(n.rtt, func() {
@@ -178,6 +182,22 @@ func (n *network) probe(node *identity.Node, nonce uint64) error {
 		})
 	}
 	return nil
+}
+
+// delivers decides whether a probe and its reply arrive.
+func (n *network) delivers(name identity.NodeName) bool {
+	if name != victim || len(n.gaps) == 0 {
+		return n.random.Float64() >= n.loss && n.random.Float64() >= n.loss
+	}
+
+	if n.lost < n.gaps[0] {
+		n.lost++
+		return false
+	}
+
+	n.lost = 0
+	n.gaps = append(n.gaps[1:], n.gaps[0])
+	return true
 }
 
 func (n *network) setCut(name identity.NodeName, cut bool) { n.do(func() { n.cut[name] = cut }) }

@@ -55,10 +55,12 @@ func TestNoVerdictUnderLoss(t *testing.T) {
 	}
 }
 
-// A flood leaves room for 4% of the round trips. A failure in the middle of it is still found.
+// A flood leaves room for few round trips. The short gaps are bridged by repeating probes, and
+// the longest one by the patience that they have earned. A failure in the middle of the flood is
+// still found.
 func TestNoVerdictUnderAFlood(t *testing.T) {
 	withNetwork(t, 4, ms, func(n *network) {
-		n.do(func() { n.loss = 0.8 })
+		n.do(func() { n.gaps = []int{25, 60, 150} })
 		n.rate(60, func() { n.send(true, false, victim) })
 		n.do(func() {
 			if n.failed[victim] {

@@ -6,11 +6,14 @@ import (
 	"errors"
 	"net"
 	"net/netip"
+	"slices"
 	"sync"
 	"syscall"
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"causeway/internal/dev/testenv"
 )
 
 // Listener is a TCP listener whose sockets can be cut off.
@@ -69,6 +72,14 @@ func (l *Listener) set(listener, conns bool) {
 	defer l.mu.Unlock()
 	l.cut = listener
 
+	// A filter drops only incoming packets. Data that is not yet acknowledged would be sent
+	// again and again, and that shows a sign of life which no dead node gives.
+	if conns {
+		testenv.Eventually(l.t, "the server's data is acknowledged", func() bool {
+			return !slices.ContainsFunc(l.conns, awaitsAck)
+		})
+	}
+
 	err := filter(l.Listener.(syscall.Conn), listener)
 	for _, conn := range l.conns {
 		err = errors.Join(err, filter(conn, conns))
@@ -80,6 +91,19 @@ func (l *Listener) set(listener, conns bool) {
 	if err != nil {
 		l.t.Fatal(err)
 	}
+}
+
+func awaitsAck(conn syscall.Conn) (waits bool) {
+	raw, err := conn.SyscallConn()
+	if err != nil {
+		return false
+	}
+
+	_ = raw.Control(func(fd uintptr) { // It fails if the connection is closed.
+		info, err := unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO)
+		waits = err == nil && info.Unacked > 0
+	})
+	return waits
 }
 
 func filter(conn syscall.Conn, drop bool) error {
