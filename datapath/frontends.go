@@ -180,17 +180,9 @@ func (m *FrontendMap) LacksMaglev(port lb.PortKey) bool {
 }
 
 // MaglevShortage describes the ports for which LacksMaglev is true, if there are any.
+// It does not wait for the balancer, which may have a long backlog.
 func (m *FrontendMap) MaglevShortage() problem.List {
-	m.b.mu.Lock()
-	defer m.b.mu.Unlock()
-
-	lacking := 0
-	for _, table := range m.b.maglevs.byService {
-		if table.crowdedOut {
-			lacking++
-		}
-	}
-
+	lacking := m.b.maglevs.crowdedOut.Load()
 	if lacking == 0 {
 		return nil
 	}

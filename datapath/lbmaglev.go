@@ -4,6 +4,7 @@ import (
 	"errors"
 	"net/netip"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	lookup "causeway/datapath/internal/maglev"
@@ -40,6 +41,8 @@ type maglevTables struct {
 	pages     *table[bpfSlotKey, bpfMaglevPage]
 	splits    *splitTables
 	byService map[uint32]*maglev
+	// crowdedOut counts the tables for which the map has no room. It is read without mu.
+	crowdedOut atomic.Int64
 	// rebuilding is taken before mu. A dead node can outdate every table, and its
 	// remaining backends must not wait for mu behind all of those rebuilds.
 	rebuilding sync.Mutex
@@ -80,8 +83,19 @@ func (t *maglevTables) drop(service uint32) error {
 		return nil
 	}
 	m.cancel()
+	t.setCrowdedOut(m, false)
 	delete(t.byService, service)
 	return t.deletePages(service)
+}
+
+func (t *maglevTables) setCrowdedOut(m *maglev, crowdedOut bool) {
+	switch {
+	case crowdedOut && !m.crowdedOut:
+		t.crowdedOut.Add(1)
+	case !crowdedOut && m.crowdedOut:
+		t.crowdedOut.Add(-1)
+	}
+	m.crowdedOut = crowdedOut
 }
 
 func (t *maglevTables) deletePages(service uint32) error {
@@ -137,7 +151,7 @@ func (t *maglevTables) write(svc *service, m *maglev) error {
 	m.cancel()
 	groups := maglevGroups(svc, t.splits.of(svc), m.affinity)
 	if !offersChoice(groups) {
-		m.crowdedOut = false
+		t.setCrowdedOut(m, false)
 		return t.deletePages(svc.id)
 	}
 
@@ -151,7 +165,7 @@ func (t *maglevTables) write(svc *service, m *maglev) error {
 	}
 
 	err := t.writePages(svc.id, lookup.Table(maglevEntries, groups))
-	m.crowdedOut = isFull(err)
+	t.setCrowdedOut(m, isFull(err))
 	if err != nil {
 		t.schedule(svc, m, maglevRetry)
 		return errors.Join(unlessFull(err), t.deletePages(svc.id))

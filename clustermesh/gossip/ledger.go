@@ -155,7 +155,13 @@ func (l *ledger) differing(theirs []digest, share func(*Delta) bool) (signers []
 }
 
 // bySigners returns the entries of these signers that may be shared, ordered by key.
-func (l *ledger) bySigners(signers []identity.NodeName, share func(*Delta) bool) (out []Delta) {
+func (l *ledger) bySigners(signers []identity.NodeName, share func(*Delta) bool) []Delta {
+	return byKey(l.signedBy(signers, share))
+}
+
+// signedBy is like bySigners, but neither copies nor sorts. Stored deltas never change, so the
+// result can be read without the lock.
+func (l *ledger) signedBy(signers []identity.NodeName, share func(*Delta) bool) (out []*Delta) {
 	wanted := make(map[identity.NodeName]bool, len(signers))
 	for _, signer := range signers {
 		wanted[signer] = true
@@ -163,9 +169,19 @@ func (l *ledger) bySigners(signers []identity.NodeName, share func(*Delta) bool)
 
 	for _, e := range l.entries {
 		if wanted[e.Signer()] && share(&e.Delta) {
-			out = append(out, e.Delta)
+			out = append(out, &e.Delta)
 		}
 	}
-	slices.SortFunc(out, func(a, b Delta) int { return cmp.Compare(a.Key, b.Key) })
 	return out
+}
+
+// byKey sorts deltas, and returns copies of them.
+func byKey(deltas []*Delta) []Delta {
+	slices.SortFunc(deltas, func(a, b *Delta) int { return cmp.Compare(a.Key, b.Key) })
+
+	copies := make([]Delta, len(deltas))
+	for i, d := range deltas {
+		copies[i] = *d
+	}
+	return copies
 }

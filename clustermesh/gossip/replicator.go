@@ -2,6 +2,7 @@ package gossip
 
 import (
 	"slices"
+	"sync"
 	"time"
 
 	"causeway/identity"
@@ -20,6 +21,8 @@ type replicator struct {
 	confined bool
 	// warned is when a full ledger was last logged.
 	warned time.Time
+	// answering has the addresses whose pull is being answered. It is used without the lock.
+	answering sync.Map
 }
 
 // publish signs, stores and gossips one of this node's deltas.
@@ -97,24 +100,48 @@ func (r *replicator) handleState(e event) {
 // maxPullResponse limits the size of one response to a pull, in bytes.
 const maxPullResponse = 256 << 10
 
-// handlePull sends the requested signers' entries.
-func (r *replicator) handlePull(pool string, p pull) {
-	var batch []Delta
-	size := 0
-	flush := func() {
-		if len(batch) > 0 {
-			r.pools.reply(pool, r.dir.pullerAddress(p), message(batch[0].messageType(), batch))
-		}
-		batch = nil
-		size = 0
+// handlePull sends the requested signers' entries. There can be thousands, so they are sorted and
+// encoded in the background. A member that pulls again meanwhile has to wait for its next sync.
+func (r *replicator) handlePull(pool string, request pull) {
+	p := r.pools.active[pool]
+	address := r.dir.pullerAddress(request)
+	if p == nil || !r.dir.knownAddress(address) {
+		return
 	}
-	for _, d := range r.ledger.bySigners(p.Signers, r.sharedIn(pool)) {
-		size += len(d.Value) + 200
-		if size > maxPullResponse || (len(batch) > 0 && batch[0].messageType() != d.messageType()) {
-			flush()
-			size = len(d.Value) + 200
-		}
-		batch = append(batch, d)
+	if _, busy := r.answering.LoadOrStore(address, true); busy {
+		return
 	}
-	flush()
+
+	entries := r.ledger.signedBy(request.Signers, r.sharedIn(pool))
+	r.deferred.add(func() {
+		p.wg.Go(func() {
+			defer r.answering.Delete(address)
+
+			for _, batch := range inBatches(byKey(entries)) {
+				if !p.sendReliable(address, message(batch[0].messageType(), batch)) {
+					return
+				}
+			}
+		})
+	})
+}
+
+// inBatches splits deltas into the contents of messages.
+func inBatches(deltas []Delta) (batches [][]Delta) {
+	const overhead = 200
+
+	first, size := 0, 0
+	for i, d := range deltas {
+		size += len(d.Value) + overhead
+		if i > first && (size > maxPullResponse || d.messageType() != deltas[first].messageType()) {
+			batches = append(batches, deltas[first:i])
+			first = i
+			size = len(d.Value) + overhead
+		}
+	}
+
+	if first < len(deltas) {
+		batches = append(batches, deltas[first:])
+	}
+	return batches
 }

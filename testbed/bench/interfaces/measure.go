@@ -127,12 +127,12 @@ func (m *measurement) run(ctx context.Context, names []string) (_ map[string]tim
 	return times, nil
 }
 
-// median does not repeat what takes long, because noise then matters little.
+// median does not repeat what takes very long, because noise then matters little.
 func median(run func() (time.Duration, error)) (time.Duration, error) {
 	var all []time.Duration
 	for range repeats {
 		took, err := run()
-		if err != nil || took > 2*time.Second {
+		if err != nil || took > 8*time.Second {
 			return took, err
 		}
 		all = append(all, took)
