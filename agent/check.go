@@ -26,6 +26,10 @@ import (
 
 // check validates the configuration before anything on the node is changed.
 func (c *Config) check() error {
+	if c.Cluster.Name == "" {
+		return errors.New("cluster.name is required: set it to this cluster's name, such as east")
+	}
+
 	info := c.info(cmp.Or(c.Cluster.ConfiguredID, 1)) // An ID that is not configured is determined later.
 	if err := identity.CheckCluster(info); err != nil {
 		return fmt.Errorf("cluster: %w", err)

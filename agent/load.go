@@ -8,8 +8,6 @@ import (
 	"path/filepath"
 	"strings"
 
-	"sigs.k8s.io/yaml"
-
 	"causeway/agent/internal/health"
 	"causeway/clustermesh/peering"
 	"causeway/identity"
@@ -17,6 +15,7 @@ import (
 	"causeway/internal/ifaddr"
 	"causeway/internal/ports"
 	"causeway/internal/upgrade"
+	"causeway/internal/yamlfile"
 	"causeway/observe/api"
 	"causeway/tunnel/vxlan"
 	"causeway/tunnel/wireguard"
@@ -26,13 +25,19 @@ import (
 // fields, and ignores those that an earlier release had.
 func LoadConfig(path string) (Config, error) {
 	var cfg Config
-	data, err := os.ReadFile(path)
+	data, err := yamlfile.ReadFile(path, yamlfile.Small.Bytes)
 	if err != nil {
 		return cfg, err
 	}
-	if err := yaml.UnmarshalStrict(upgrade.AgentConfig(data), &cfg); err != nil {
+	file, err := yamlfile.ParseOne(data)
+	if err == nil {
+		file.JSON = upgrade.AgentConfig(file.JSON)
+		err = file.Unmarshal(&cfg)
+	}
+	if err != nil {
 		return cfg, fmt.Errorf("%s: %w", path, err)
 	}
+
 	if err := cfg.fillDetected(os.Getenv(helmvalues.DetectedEnv)); err != nil {
 		return cfg, err
 	}
@@ -44,7 +49,7 @@ func LoadConfig(path string) (Config, error) {
 		return cfg, fmt.Errorf("%s: %w", path, err)
 	}
 	if err := cfg.check(); err != nil {
-		return cfg, fmt.Errorf("%s: %w", path, err)
+		return cfg, fmt.Errorf("%s: %w", path, file.Locate(err))
 	}
 	return cfg, nil
 }

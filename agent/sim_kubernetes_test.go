@@ -21,6 +21,7 @@ import (
 	"causeway/internal/l4"
 	"causeway/internal/wait"
 	"causeway/k8s/manifest"
+	"causeway/k8s/manifestfile"
 	kubeobjects "causeway/k8s/objects"
 	"causeway/kvstore"
 	"causeway/lb"
@@ -127,14 +128,14 @@ func (s *simAPIServer) writeSlices() {
 	}
 }
 
-// Apply and Delete implement server.Services.
-func (s *simAPIServer) Apply(_ context.Context, manifests []byte) ([]api.ServiceResult, error) {
+// Change and Delete implement serviceapi.Declarer.
+func (s *simAPIServer) Change(_ context.Context, manifests []byte, _, _ bool) ([]api.ServiceResult, error) {
 	declared, err := manifest.ParseServices(manifests)
 	if err != nil {
 		return nil, err
 	}
 
-	service := declared[0].Service
+	service := declared.Services[0].Service
 	service.Cluster = "north"
 	service.ClusterID = 3
 	index := slices.Index(history.Namespaces, service.Name.Namespace)
@@ -172,8 +173,9 @@ func (s *simAPIServer) Handle(mux *http.ServeMux) {
 
 func (s *simAPIServer) applyObjects(file io.Reader) error {
 	data, _ := io.ReadAll(file)
-	texts, err := manifest.SplitManifest(data)
-	for _, text := range texts {
+	items, err := manifestfile.Parse(data)
+	for _, it := range items {
+		text := it.JSON
 		var head metav1.PartialObjectMetadata
 		if err := json.Unmarshal(text, &head); err != nil {
 			return err

@@ -34,7 +34,7 @@ func SelectableLabels(pod *corev1.Pod) (identity.Labels, error) {
 	add(policy.ServiceAccountLabel, pod.Spec.ServiceAccountName)
 	for _, c := range slices.Concat(pod.Spec.Containers, pod.Spec.InitContainers) {
 		for _, p := range c.Ports {
-			key := policy.PortLabels + p.Name
+			key := identity.PortLabels + p.Name
 			value := policy.PortValue(string(cmp.Or(p.Protocol, corev1.ProtocolTCP)),
 				int(p.ContainerPort))
 			add(key, strings.TrimPrefix(labels[key]+"_"+value, "_"))
@@ -55,5 +55,5 @@ const ExportedBy = "export." + ManagedBy
 
 // IsSynthetic reports whether a label comes from Causeway, so that a pod cannot set it.
 func IsSynthetic(key string) bool {
-	return key == policy.ServiceAccountLabel || key == policy.OmittedLabel || strings.HasPrefix(key, policy.PortLabels)
+	return key == policy.ServiceAccountLabel || key == policy.OmittedLabel || strings.HasPrefix(key, identity.PortLabels)
 }

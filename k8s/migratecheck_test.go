@@ -1,6 +1,7 @@
 package k8s
 
 import (
+	"context"
 	"fmt"
 	"maps"
 	"net/http"
@@ -13,6 +14,7 @@ import (
 	"causeway/internal/dev/testenv"
 	"causeway/k8s/gatewaycheck"
 	"causeway/k8s/internal/apitest"
+	"causeway/k8s/manifestfile"
 	"causeway/k8s/migrate"
 	"causeway/k8s/objects"
 )
@@ -64,7 +66,7 @@ func TestMigrateCheck(t *testing.T) {
 
 	got, err := migrate.Cluster(t.Context(), reader(apitest.AdminToken), migrate.Options{})
 	must(err)
-	want, err := migrate.Files([]string{values, manifests}, nil, migrate.Options{})
+	want, err := migrate.Files(context.Background(), []string{values, manifests}, manifestfile.Options{}, migrate.Options{})
 	must(err)
 	if !maps.Equal(got.Replace.Files, want.Replace.Files) || got.Errors != nil || got.Unknown != nil {
 		t.Errorf("the cluster gives %v %v, and the files %v", got, got.Replace.Files, want.Replace.Files)

@@ -1,6 +1,7 @@
 package k8s
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -35,6 +36,11 @@ func RESTConfig(kubeconfig, context string, inCluster bool) (*rest.Config, error
 			publicca.Install()
 		}
 		return cfg, nil
+	}
+	if names, _ := Contexts(kubeconfig); len(names) == 0 && (clientcmd.IsEmptyConfig(err) || clientcmd.IsContextNotFound(err)) {
+		return nil, errors.New("no kubeconfig found: set KUBECONFIG, or specify a file with --kubeconfig")
+	} else if clientcmd.IsEmptyConfig(err) {
+		return nil, fmt.Errorf("the kubeconfig has no current context: specify one of %s with --context", strings.Join(names, ", "))
 	}
 	if names, _ := Contexts(kubeconfig); context != "" && len(names) > 0 && !slices.Contains(names, context) {
 		return nil, fmt.Errorf("kubernetes: there is no context %q in the kubeconfig; it has %s",

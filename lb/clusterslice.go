@@ -17,6 +17,8 @@ func (s Service) Exported() Service {
 	}
 
 	s.Selector = nil
+	s.HasExport = false
+	s.GlobalByExport = false
 	s.ExternalIPs = nil
 	s.RestrictedIPs = nil
 	s.SourceRanges = nil

@@ -52,7 +52,7 @@ func hostSlice(node string, svc Service, endpoints []EndpointView) (Slice, bool)
 			}
 		}
 	}
-	s.Ports = backendPorts(served)
+	s.Ports = backendPorts(served, nil)
 	for _, a := range endpoints[i].Addresses {
 		s.Backends = append(s.Backends, SliceBackend{Address: a, Endpoint: endpoints[i].ID, Hostname: hostnameOf(node)})
 	}

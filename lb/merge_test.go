@@ -46,7 +46,7 @@ func ip(addresses ...string) func(*Service) {
 func behind(s Service) Backend {
 	return Backend{
 		Cluster: s.Cluster, ClusterID: s.ClusterID, Service: s.Name, Node: "node1", Slice: "node1",
-		Address: netip.AddrFrom4([4]byte{10, s.ClusterID, 1, 5}), Ports: backendPorts(s.Ports),
+		Address: netip.AddrFrom4([4]byte{10, s.ClusterID, 1, 5}), Ports: backendPorts(s.Ports, nil),
 	}
 }
 

@@ -33,9 +33,12 @@ type ServicePort struct {
 	Name     string      `json:"name,omitempty"`
 	Protocol l4.Protocol `json:"protocol"`
 	Port     uint16      `json:"port"`
-	// TargetPort is the port of the selected backends. It is 0 for a named port, whose number
-	// comes from the slices. Nodes that select backends by label publish none for such a port.
+	// TargetPort is the port of the selected backends. On Kubernetes it is 0 for a named port,
+	// whose number comes from the slices.
 	TargetPort uint16 `json:"targetPort,omitempty"`
+	// TargetName is that of a named port without Kubernetes. Each pod's label gives its number,
+	// and TargetPort, unless it is 0, applies to the pods without the label.
+	TargetName string `json:"targetName,omitempty"`
 	// NodePort is served on the node IPs of the declaring cluster only; 0 means none.
 	NodePort uint16 `json:"nodePort,omitempty"`
 	// NodeAddress restricts NodePort to one IP, or to one family if it is 0.0.0.0
@@ -108,6 +111,10 @@ type Service struct {
 	// Slices has the manual EndpointSlices in a cluster without Kubernetes. Only the
 	// cluster's own row has them.
 	Slices []ManualSlice `json:"endpointSlices,omitempty"`
+	// HasExport is set if a ServiceExport was applied in a cluster without Kubernetes, and
+	// GlobalByExport if that has added AnnotationGlobal. Only the cluster's own row has them.
+	HasExport      bool `json:"hasExport,omitempty"`
+	GlobalByExport bool `json:"globalByExport,omitempty"`
 	// Annotations holds the unparsed annotations.
 	Annotations map[string]string `json:"annotations,omitempty"`
 }

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"causeway/identity"
 )
 
 // EndpointView holds the fields of a local endpoint that [SlicesFor] needs.
@@ -39,31 +41,36 @@ func (s *Service) Selects(e EndpointView) bool {
 
 // SlicesFor returns the slices that node publishes for svc. They hold the
 // selected endpoints' addresses in the families of svc's cluster IPs, at most
-// [MaxSliceBackends] per slice. Named target ports are omitted, because
-// endpoints have no port names.
+// [MaxSliceBackends] per slice. Endpoints whose named ports have different numbers
+// are in different slices.
 //
 // Backends stay in their previous slice, so adding or removing one changes a
 // single slice. Unchanged slices keep their version. The caller must set the
 // version of the others before writing them, and delete previous slices that
 // are missing from the result.
 func SlicesFor(node string, svc Service, endpoints []EndpointView, previous []Slice) []Slice {
-	wanted := map[netip.Addr]SliceBackend{}
+	wanted := map[netip.Addr]podBackend{}
 	families := svc.families()
 	for _, e := range endpoints {
 		if !svc.Selects(e) {
 			continue
 		}
+
+		ports := backendPorts(svc.Ports, e.Labels)
+		if len(ports) == 0 && slices.ContainsFunc(svc.Ports, func(p ServicePort) bool { return p.TargetName != "" }) {
+			continue
+		}
 		for _, a := range e.Addresses {
 			if slices.Contains(families, FamilyOf(a)) {
-				wanted[a] = SliceBackend{Address: a, Endpoint: e.ID}
+				wanted[a] = podBackend{SliceBackend{Address: a, Endpoint: e.ID}, ports}
 			}
 		}
 	}
 
 	placed := place(node, wanted, previous)
 	result := make([]Slice, 0, len(placed))
-	for index, backends := range placed {
-		if len(backends) == 0 {
+	for index, part := range placed {
+		if len(part.backends) == 0 {
 			continue
 		}
 		s := Slice{
@@ -72,8 +79,8 @@ func SlicesFor(node string, svc Service, endpoints []EndpointView, previous []Sl
 			Service:   svc.Name,
 			Slice:     sliceName(node, index),
 			Node:      node,
-			Ports:     backendPorts(svc.Ports),
-			Backends:  backends,
+			Ports:     part.ports,
+			Backends:  part.backends,
 		}
 		slices.SortFunc(s.Backends, func(a, b SliceBackend) int {
 			return a.Address.Compare(b.Address)
@@ -87,35 +94,71 @@ func SlicesFor(node string, svc Service, endpoints []EndpointView, previous []Sl
 	return result
 }
 
-// place distributes the wanted backends over slices by index.
-func place(node string, wanted map[netip.Addr]SliceBackend, previous []Slice) [][]SliceBackend {
-	was := map[netip.Addr]int{}
+type podBackend struct {
+	SliceBackend
+	ports []BackendPort
+}
+
+// slicePart is the content of one slice.
+type slicePart struct {
+	backends []SliceBackend
+	ports    []BackendPort
+}
+
+func (p *slicePart) suits(b podBackend) bool {
+	return len(p.backends) == 0 || slices.Equal(p.ports, b.ports)
+}
+
+func (p *slicePart) add(b podBackend) {
+	p.backends = append(p.backends, b.SliceBackend)
+	p.ports = b.ports
+}
+
+// place distributes the wanted backends over slices by index. It modifies wanted.
+func place(node string, wanted map[netip.Addr]podBackend, previous []Slice) (placed []slicePart) {
 	for _, p := range previous {
-		if index, ok := sliceIndex(node, p.Slice); ok && index != hostSliceIndex {
-			for _, old := range p.Backends {
-				was[old.Address] = index
+		index, ok := sliceIndex(node, p.Slice)
+		if !ok || index == hostSliceIndex {
+			continue
+		}
+
+		for len(placed) <= index {
+			placed = append(placed, slicePart{})
+		}
+		for _, old := range p.Backends {
+			if b, stays := wanted[old.Address]; stays && placed[index].suits(b) {
+				placed[index].add(b)
+				delete(wanted, old.Address)
 			}
 		}
 	}
 
-	addresses := slices.Collect(maps.Keys(wanted))
-	var placed [][]SliceBackend
-	for i, index := range Parts(addresses, func(a netip.Addr) (int, bool) { index, ok := was[a]; return index, ok }) {
-		for len(placed) <= index {
-			placed = append(placed, nil)
+	for _, address := range slices.SortedFunc(maps.Keys(wanted), netip.Addr.Compare) {
+		b := wanted[address]
+		index := slices.IndexFunc(placed, func(p slicePart) bool { return len(p.backends) < sliceBackends && p.suits(b) })
+		if index < 0 {
+			index = len(placed)
+			placed = append(placed, slicePart{})
 		}
-		placed[index] = append(placed[index], wanted[addresses[i]])
+		placed[index].add(b)
 	}
 	return placed
 }
 
-func backendPorts(ports []ServicePort) []BackendPort {
+// backendPorts returns the ports that a pod with these labels serves.
+func backendPorts(ports []ServicePort, labels map[string]string) []BackendPort {
 	result := make([]BackendPort, 0, len(ports))
 	for _, p := range ports {
-		if p.TargetPort != 0 {
-			result = append(result, BackendPort{Name: p.Name, Protocol: p.Protocol, Port: p.TargetPort})
+		number := p.TargetPort
+		if value, labeled := labels[identity.PortLabels+p.TargetName]; labeled && p.TargetName != "" {
+			number = cmp.Or(identity.NamedPorts(value, string(p.Protocol))...) // The first one counts.
+		}
+
+		if number != 0 {
+			result = append(result, BackendPort{Name: p.Name, Protocol: p.Protocol, Port: number})
 		}
 	}
+
 	slices.SortFunc(result, func(a, b BackendPort) int { return cmp.Compare(a.Name, b.Name) })
 	return result
 }

@@ -144,7 +144,7 @@ func (c modelCall) end() End {
 	e := End{Kind: Pod, Cluster: c.cluster, Labels: maps.Clone(c.labels)}
 	e.Namespace = map[string]string{"team": c.labels[NamespaceLabels+"team"]}
 	delete(e.Labels, NamespaceLabels+"team")
-	e.Labels[PortLabels+"web"] = PortValue("TCP", int(c.web))
+	e.Labels[identity.PortLabels+"web"] = PortValue("TCP", int(c.web))
 	return e
 }
 
@@ -173,7 +173,7 @@ func TestPeersNeverEscapeDenyRules(t *testing.T) {
 		isolated := w.IntN(6) == 0
 		d := pick(w, Egress, Ingress)
 		policies := policiesOf(w, rules, isolated, d)
-		subject := End{Kind: Pod, Cluster: "east", Labels: map[string]string{PortLabels + "web": "TCP-2"}}
+		subject := End{Kind: Pod, Cluster: "east", Labels: map[string]string{identity.PortLabels + "web": "TCP-2"}}
 		set := Compile(policies, &subject, webPorts{})
 		entries, err := set.Entries()
 		if err != nil {
@@ -291,7 +291,7 @@ func TestDenyRulesCoverOmittedPorts(t *testing.T) {
 			e.Omits = OmitsRevisions
 		}
 		if port != "" {
-			e.Labels[PortLabels+"web"] = port
+			e.Labels[identity.PortLabels+"web"] = port
 		}
 		for i := len(e.Labels); i < labels; i++ {
 			e.Labels[fmt.Sprint(i)] = ""

@@ -140,7 +140,7 @@ func (c *compiler) rule(r Cited, m Match, exemptions []exemption) {
 // addNamedPort adds a match for each number that a named port has in any pod. A deny rule
 // also covers every number of the pods whose identities may have omitted the port.
 func (c *compiler) addNamedPort(m Match, port Port, r *Rule, exemptions []exemption) {
-	label := PortLabels + port.Name
+	label := identity.PortLabels + port.Name
 	values := c.others.PortValues(label)
 	if r.Action == Deny {
 		values = append(slices.Clip(values), omittedPort)

@@ -33,7 +33,7 @@ func newWorld(seed uint64) *world {
 		e := End{Kind: kind, Address: netip.MustParseAddr(fmt.Sprintf(pick(w, "10.0.0.%d", "10.0.1.%d", "10.9.0.%d", "fd00::%d"), i))}
 		if kind == Pod {
 			e.Cluster, e.Namespace = pick(w, "a", "b"), pick(w, nil, map[string]string{"team": "a"})
-			e.Labels = map[string]string{identity.NamespaceLabel: pick(w, "a", "b"), pick(w, "app", "tier"): pick(w, "a", "b"), PortLabels + "web": pick(w, "TCP-3", "UDP-3_TCP-8")}
+			e.Labels = map[string]string{identity.NamespaceLabel: pick(w, "a", "b"), pick(w, "app", "tier"): pick(w, "a", "b"), identity.PortLabels + "web": pick(w, "TCP-3", "UDP-3_TCP-8")}
 		} else {
 			e.Names = several(w, 2, func() string { return pick(w, "a.example", "b.a.example") })
 		}

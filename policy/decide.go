@@ -3,6 +3,8 @@ package policy
 import (
 	"cmp"
 	"slices"
+
+	"causeway/identity"
 )
 
 // Connection is the input of a policy decision.
@@ -260,7 +262,7 @@ func (r *Rule) matchesBy(p *Peer, e *End) bool {
 
 func (r *Rule) hasPort(c *Connection) bool {
 	for _, port := range r.Ports {
-		if r.Action == Deny && port.Name != "" && port.Protocol == c.Protocol && c.To.mayOmit(PortLabels+port.Name) {
+		if r.Action == Deny && port.Name != "" && port.Protocol == c.Protocol && c.To.mayOmit(identity.PortLabels+port.Name) {
 			return true
 		}
 		if slices.ContainsFunc(port.at(&c.To), func(p Port) bool { return p.has(c.Protocol, c.Port) }) {

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
-	"strconv"
 	"strings"
 
 	"causeway/identity"
@@ -24,20 +23,13 @@ const (
 // namespace selector, stands for gateways in policy kinds without entities.
 const EntityLabel = "causeway.io/entity"
 
-// PortLabels is the prefix of the identity labels for named ports. Values have
-// the form "TCP-8080"; several are joined by "_".
-const PortLabels = "port.causeway.io/"
-
 // PortValue returns the PortLabels value for one port.
 func PortValue(protocol string, port int) string { return fmt.Sprintf("%s-%d", protocol, port) }
 
 // resolveNamed resolves a named port from the value of its PortLabels label.
 func (p Port) resolveNamed(value string) (ports []Port) {
-	for one := range strings.SplitSeq(value, "_") {
-		protocol, digits, _ := strings.Cut(one, "-")
-		if n, err := strconv.ParseUint(digits, 10, 16); err == nil && Protocols[protocol] == p.Protocol {
-			ports = append(ports, Port{Protocol: p.Protocol, First: uint16(n), Last: uint16(n)})
-		}
+	for _, n := range identity.NamedPorts(value, p.Protocol.String()) {
+		ports = append(ports, Port{Protocol: p.Protocol, First: n, Last: n})
 	}
 	return ports
 }
@@ -47,7 +39,7 @@ func (p Port) at(to *End) []Port {
 	if p.Name == "" {
 		return []Port{p}
 	}
-	return p.resolveNamed(to.Labels[PortLabels+p.Name])
+	return p.resolveNamed(to.Labels[identity.PortLabels+p.Name])
 }
 
 // Kind classifies an End.

@@ -3,6 +3,8 @@ package policy
 import (
 	"math"
 	"slices"
+
+	"causeway/identity"
 )
 
 // A selector that names no cluster is local in an Accept or Pass rule, but matches all
@@ -119,7 +121,7 @@ func (c *compiler) withPortNumbers(exemptions []exemption, d Direction) (all []e
 				continue
 			}
 
-			label := PortLabels + port.Name
+			label := identity.PortLabels + port.Name
 			for _, value := range c.others.PortValues(label) {
 				if ports := port.resolveNamed(value); len(ports) > 0 {
 					all = append(all, exemption{Exemption{x.Pods.And(Is(label, value)), x.Voids}, ports})

@@ -8,7 +8,7 @@ import (
 
 func TestAGuardAdmitsOnlyItsNodeAndItsLists(t *testing.T) {
 	pod := func(app string) End {
-		labels := map[string]string{"app": app, identity.NamespaceLabel: "shop", PortLabels + "web": "TCP-8080"}
+		labels := map[string]string{"app": app, identity.NamespaceLabel: "shop", identity.PortLabels + "web": "TCP-8080"}
 		return End{Kind: Pod, Cluster: "east", Labels: labels}
 	}
 	guard := func(port Port, direct string) *Policy {

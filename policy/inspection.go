@@ -2,7 +2,6 @@ package policy
 
 import (
 	"bytes"
-	"fmt"
 	"iter"
 	"slices"
 	"strings"
@@ -229,10 +228,10 @@ func isHost(host []byte, serverName string) bool {
 }
 
 func (in *Inspection) String() string {
-	requests := fmt.Sprint("HTTP requests like ", in.HTTP)
+	requests := "HTTP requests like " + anyOf(in.HTTP)
 	switch {
 	case !in.Terminates() && len(in.ServerNames) > 0:
-		return fmt.Sprint(requests, " whose Host is in ", in.ServerNames)
+		return requests + " whose Host is " + anyOf(in.ServerNames)
 	case !in.Terminates() && in.Encrypt:
 		return requests + ", which are forwarded over TLS"
 	case !in.Terminates():
@@ -240,7 +239,7 @@ func (in *Inspection) String() string {
 	}
 	tls := "inspected TLS"
 	if len(in.ServerNames) > 0 {
-		tls += fmt.Sprint(" to ", in.ServerNames)
+		tls += " to " + anyOf(in.ServerNames)
 	}
 	if len(in.HTTP) == 0 {
 		return tls

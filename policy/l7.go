@@ -2,6 +2,7 @@ package policy
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"net/url"
 	"regexp"
@@ -79,11 +80,20 @@ func (l *L7) String() string {
 	case l.Inspection != nil:
 		return l.Inspection.String()
 	case len(l.DNS) > 0:
-		return fmt.Sprint("DNS queries for ", l.DNS)
+		return "DNS queries for " + anyOf(l.DNS)
 	case len(l.ServerNames) > 0:
-		return fmt.Sprint("TLS to ", l.ServerNames)
+		return "TLS to " + anyOf(l.ServerNames)
 	}
-	return fmt.Sprint("HTTP requests like ", l.HTTP)
+	return "HTTP requests like " + anyOf(l.HTTP)
+}
+
+// anyOf lists alternatives.
+func anyOf[T any](rules []T) string {
+	texts := make([]string, len(rules))
+	for i, rule := range rules {
+		texts[i] = fmt.Sprint(rule)
+	}
+	return strings.Join(texts, " or ")
 }
 
 // HTTP matches requests. Unset fields match anything.
@@ -159,7 +169,7 @@ func (h HTTP) String() string {
 			parts = append(parts, string(c.Mismatch)+" "+c.Name)
 		}
 	}
-	return "{" + strings.Join(parts, " ") + "}"
+	return cmp.Or(strings.Join(parts, " "), "any")
 }
 
 // Expression is an RE2 regular expression that must match the whole value.

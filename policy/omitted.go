@@ -93,7 +93,7 @@ func (e *End) mayOmit(key string) bool {
 		return e.Omits&OmitsNamespace != 0
 	case key == ServiceAccountLabel:
 		return len(e.Labels) >= identity.MaxLabels // Not every agent reserves room for it.
-	case strings.HasPrefix(key, PortLabels):
+	case strings.HasPrefix(key, identity.PortLabels):
 		// The local cluster keeps the ports that its policies use.
 		return e.Omits != 0 && len(e.Labels) >= identity.MaxLabels
 	case e.Omits&OmitsVolatile != 0 && IsVolatile(key):

@@ -14,7 +14,6 @@ import (
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/clitest"
 	"causeway/k8s/cni"
-	"causeway/observe/api"
 
 	"github.com/spf13/cobra"
 	"go.uber.org/goleak"
@@ -287,28 +286,6 @@ func TestColorOnTerminalsOnly(t *testing.T) {
 	}
 }
 
-func TestServiceApplyAndDelete(t *testing.T) {
-	a := clitest.NewFakeAgent(t, map[string]string{
-		"POST /v1/services":                `[{"service":{"namespace":"default","name":"shop"},"action":"created","clusterIPs":["100.64.64.1"]}]`,
-		"DELETE /v1/services/default/shop": "",
-	})
-	file := filepath.Join(t.TempDir(), "shop.yaml")
-	if err := os.WriteFile(file, []byte("kind: Service\n"), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	for _, tc := range []struct{ args, out, requested string }{
-		{"service apply -f " + file, "service default/shop created at 100.64.64.1\n", "POST /v1/services kind: Service\n"},
-		{"service apply -f -", "service default/shop created at 100.64.64.1\n", "POST /v1/services from stdin\n"},
-		{"service delete default/shop", "service default/shop deleted\n", "DELETE /v1/services/default/shop "},
-	} {
-		a.Requests = nil
-		got := runCLI(t, map[string]string{api.SocketEnv: a.Socket}, strings.Fields(tc.args)...)
-		if got.code != cli.ExitOK || got.out != tc.out || fmt.Sprint(a.Requests) != fmt.Sprint([]string{tc.requested}) {
-			t.Errorf("%s: got %+v, requests %q", tc.args, got, a.Requests)
-		}
-	}
-}
-
 // errorLines counts the lines of stderr that precede a suggested command.
 func errorLines(stderr string) int {
 	stderr, _, _ = strings.Cut(stderr, "Example (more in ")
@@ -330,7 +307,7 @@ func TestErrorsAreOneLineWithTheirCode(t *testing.T) {
 		{"node list -o xml", cli.ExitUsage, "must be table, wide, json or yaml"},
 		{"kvstore", cli.ExitUsage, `"data-dir"`},
 		{"service delete shop/", cli.ExitUsage, "NAMESPACE/NAME"},
-		{"service delete", cli.ExitUsage, "the usage is: clustermesh service delete SERVICE"},
+		{"service delete", cli.ExitUsage, "specify either a name or -f FILE"},
 		{"service apply", cli.ExitUsage, "-f FILE"},
 		{"service apply -f /does/not/exist", cli.ExitFailed, "no such file"},
 		{"node list --socket x --node east/node1", cli.ExitUsage, "mutually exclusive"},

@@ -71,8 +71,10 @@ func TestContextsUsePodExec(t *testing.T) {
 	if got := inClusters(t, []fakePod{east, west}, "status", "--context", "east", "--context", "west"); got.out != "east:\n"+here.out+"\nwest:\n"+here.out || got.code != cli.ExitOK {
 		t.Errorf("two contexts: %+v", got)
 	}
-	if got := inClusters(t, []fakePod{east, west}, "drain", "--context", "west"); got.code != cli.ExitOK || len(agent.Requests) != 1 ||
-		!strings.Contains(got.err, "an arbitrary node of west") {
+	if got := inClusters(t, []fakePod{east, west}, "drain", "--context", "west"); got.code != cli.ExitUsage || agent.Requests != nil {
+		t.Errorf("a drain without a node: %+v, the agent received %q", got, agent.Requests)
+	}
+	if got := inClusters(t, []fakePod{east, west}, "drain", "--context", "west", "--node", "n1"); got.code != cli.ExitOK || len(agent.Requests) != 1 {
 		t.Errorf("a remote change: %+v, the agent received %q", got, agent.Requests)
 	}
 

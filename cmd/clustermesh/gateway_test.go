@@ -10,6 +10,7 @@ import (
 
 func TestGatewayCommands(t *testing.T) {
 	const route = `"kind":"HTTPRoute","namespace":"shop","name":"cart"`
+	file := manifestFile(t, "{apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute, metadata: {name: cart}, spec: {}}")
 	a := clitest.NewFakeAgent(t, map[string]string{
 		"GET /v1/gateways": `{"gateways":[{"kind":"Gateway","namespace":"infra","name":"web","addresses":["192.0.2.1"],
 			"listeners":[{"name":"http","protocol":"HTTP","port":80,"nodePort":30080,"routes":[{` + route + `}]}]}],"problems":[{` + route + `,"problems":["no\u001b backend"]}]}`,
@@ -28,9 +29,9 @@ func TestGatewayCommands(t *testing.T) {
 			args: "explain http://shop/ -X POST -H A:b", code: cli.ExitFailed, sent: `{"url":"http://shop/","method":"POST","headers":["A:b"]}`,
 			out: "IngressClass/causeway: it fails route HTTPRoute/shop/cart rule 0: path prefix / why because backend shop/cart:http, weight 1 no endpoints",
 		},
-		{args: "apply -f - -n shop", out: "HTTPRoute/shop/cart created", err: "warning: HTTPRoute/shop/cart: no backend", sent: "?namespace=shop from stdin"},
+		{args: "apply -n shop -f " + file, out: "HTTPRoute/shop/cart created", err: "warning: HTTPRoute/shop/cart: no backend", sent: `"namespace":"shop"`},
 		{args: "delete httproute/cart", out: "HTTPRoute/shop/cart deleted", sent: "name=httproute%2Fcart"},
-		{args: "delete", code: cli.ExitUsage, err: "name an object or a file"},
+		{args: "delete", code: cli.ExitUsage, err: "specify either a name or -f FILE"},
 		{args: "explain", code: cli.ExitUsage, err: "give one URL"},
 	} {
 		a.Requests = nil

@@ -65,7 +65,7 @@ func TestFlowOptionsCanBeRemovedForARollback(t *testing.T) {
 func TestBadFlowOptionsAreRejected(t *testing.T) {
 	kubeconfig := installedCluster(t)
 	for flag, want := range map[string]string{
-		"--flow-include={verdict: [dropped]}": `unknown field "verdict"`,
+		"--flow-include={verdict: [dropped]}": "did you mean verdicts?",
 		"--flow-exclude={statuses: ['9x']}":   "HTTP status",
 		"--flow-buffer=0":                     "--flow-buffer",
 		"--flow-file-compress":                "require --flow-file",

@@ -58,7 +58,14 @@ func run(ctx context.Context, e *cli.Env, args []string) int {
 	if isCompleting(args) {
 		addDefaultCompletions(root)
 	}
-	root.SetArgs(expandListAlias(root, args))
+
+	e.Interrupted = ctx.Done()
+	expanded := expandListAlias(root, args)
+	root.SetArgs(expanded)
+	rejectRepeatedFlags(root, expanded)
+	if c, _, err := root.Find(expanded); err == nil {
+		acceptDays(c)
+	}
 
 	cmd, err := root.ExecuteContextC(ctx)
 	code := cli.ExitCode(ctx, err, *started)

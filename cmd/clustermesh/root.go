@@ -98,6 +98,8 @@ func addCommands(root *cobra.Command, e *cli.Env) {
 		inspectcmd.NewEndpointCommand(e),
 		inspectcmd.NewIdentityCommand(e),
 		inspectcmd.NewAddressCommand(e),
+		servicecmd.NewApplyCommand(e),
+		servicecmd.NewDeleteCommand(e),
 		servicecmd.NewServiceCommand(e),
 		flowcmd.NewFlowsCommand(e),
 		flowcmd.NewObserveCommand(e),

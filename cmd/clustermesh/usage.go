@@ -37,6 +37,8 @@ func explainUsage(c *cobra.Command, args []string, err error) error {
 
 	var likely []string
 	switch {
+	case isUnknownFlag && commandName(c) == "flows" && slices.Contains([]string{"follow", "f", "watch", "w"}, unknownFlag.GetSpecifiedName()):
+		likely = []string{commandText("observe --follow", givenFlags(c))}
 	case isUnknownFlag:
 		likely = withLikelyFlag(c, args, unknownFlag.GetSpecifiedName())
 	case errors.As(err, new(argumentsError)):
@@ -145,6 +147,8 @@ func withLikelyArguments(c *cobra.Command, args []string) (likely []string) {
 	case name == "drain" && len(args) == 1:
 		suggest("--cluster", args[0])
 		suggest("--node", args[0])
+	case name == "service" && (args[0] == "get" || args[0] == "describe"):
+		suggest(append([]string{"list"}, args[1:]...)...)
 	case c.HasAvailableSubCommands():
 		for _, sub := range similarNames(c, args[0]) {
 			suggest(append([]string{sub}, args[1:]...)...)

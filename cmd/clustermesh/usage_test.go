@@ -42,6 +42,8 @@ func TestUsageErrorsShowTheLikelyCommand(t *testing.T) {
 		"status --contxt=east":              "status --context=east",
 		"install --kube-context east":       "install --context east",
 		"observe --verdcit dropped":         "observe --verdict dropped",
+		"service describe shop":             "service list shop",
+		"flows --follow":                    "observe --follow",
 		"disconnect":                        "disconnect west",
 		"service delete":                    "service delete default/shop --node east/node1",
 		"status --no-such-flag-at-all east": "status --context east",

@@ -24,11 +24,12 @@ func (c *check) assume(id routing.ID, users []routing.ID) {
 	case routing.KindService:
 		o = &corev1.Service{Spec: corev1.ServiceSpec{Ports: c.mentionedPorts(id.Name, users)}}
 	case kindServiceImport:
-		if !byIngress {
+		if !slices.ContainsFunc(users, c.namesImport) {
 			return
 		}
 		o = objects.NewObject("multicluster.x-k8s.io/v1beta1", kindServiceImport)
-		_ = json.Unmarshal([]byte(`{"spec": {"ports": [{"port": 80}]}}`), o) // a constant
+		text, _ := json.Marshal(corev1.Service{Spec: corev1.ServiceSpec{Ports: c.mentionedPorts(id.Name, users)}})
+		_ = json.Unmarshal(text, o) // Both kinds have such ports.
 	case routing.KindSecret:
 		certificate, key := throwawayKeyPair()
 		o = &corev1.Secret{StringData: map[string]string{

@@ -1,7 +1,9 @@
 package gatewaycheck
 
 import (
+	"bytes"
 	"cmp"
+	"encoding/json"
 	"fmt"
 	"maps"
 	"slices"
@@ -24,12 +26,10 @@ const (
 )
 
 // checkedKinds are those that get a verdict.
-var checkedKinds = []string{routing.KindIngress, routing.KindEnvoyConfig, routing.KindClusterwideEnvoyConfig}
+var checkedKinds = append([]string{routing.KindIngress, routing.KindEnvoyConfig, routing.KindClusterwideEnvoyConfig}, gatewayKinds...)
 
 // contextKinds can change the verdicts, and cannot be found through references.
-var contextKinds = []string{
-	routing.KindIngressClass, "ReferenceGrant", routepolicy.Kind, routing.KindHTTPRoute, routing.KindGRPCRoute,
-}
+var contextKinds = []string{routing.KindIngressClass, "ReferenceGrant", routepolicy.Kind, kindClass, kindNamespace}
 
 // referredKinds are assumed to exist if they cannot be read.
 var referredKinds = []string{routing.KindService, kindServiceImport, routing.KindSecret, kindConfigMap}
@@ -47,7 +47,10 @@ type check struct {
 	// placeholders stand in for the unknown objects, which assumed has by user.
 	placeholders map[routing.ID]objects.Object
 	assumed      map[routing.ID][]routing.ID
-	network      network
+	// unlisted has the kinds of which a cluster may have more objects than could be listed.
+	unlisted    map[string]bool
+	attachments []attachment
+	network     network
 	// fetchPods adds a namespace's pods to the network.
 	fetchPods func(namespace string) error
 	report    Report
@@ -55,7 +58,7 @@ type check struct {
 
 func newCheck() *check {
 	return &check{
-		objects: map[routing.ID]objects.Object{}, sources: map[routing.ID]string{},
+		objects: map[routing.ID]objects.Object{}, sources: map[routing.ID]string{}, unlisted: map[string]bool{},
 		placeholders: map[routing.ID]objects.Object{}, assumed: map[routing.ID][]routing.ID{},
 		network:   network{namespaces: map[string]map[string]string{}, pods: map[string][]corev1.PodTemplateSpec{}},
 		fetchPods: func(string) error { return nil },
@@ -90,6 +93,8 @@ type outcome struct {
 	events     map[routing.ID][]gateway.Event
 	routes     map[routing.ID]*routing.Route
 	gateways   map[routing.ID]*routing.Gateway
+	// statuses has the objects whose status has changed.
+	statuses map[routing.ID]objects.Object
 }
 
 // translate uses a new translator, whose first Flush has all Events and rows.
@@ -103,10 +108,18 @@ func (c *check) translate() outcome {
 	for _, class := range c.handedOver() {
 		t.Put(class)
 	}
+	for _, class := range c.gatewayClasses() {
+		t.Put(class)
+	}
+
 	changes := t.Flush(time.Time{})
 	out := outcome{
 		translator: t, events: map[routing.ID][]gateway.Event{},
 		routes: map[routing.ID]*routing.Route{}, gateways: map[routing.ID]*routing.Gateway{},
+		statuses: map[routing.ID]objects.Object{},
+	}
+	for _, o := range changes.Statuses {
+		out.statuses[objects.IDOf(o)] = o
 	}
 	for _, e := range changes.Events {
 		if e.Message == declare.Disabled {
@@ -159,19 +172,29 @@ func (c *check) resolve() (outcome, error) {
 func (c *check) follows(user, to routing.ID) bool {
 	if to.Kind == kindServiceImport {
 		// For other kinds, a ServiceImport is an alternative to a Service.
-		return user.Kind == routing.KindIngress || (c.sources == nil && slices.Contains(checkedKinds, user.Kind))
+		return c.namesImport(user) || (c.sources == nil && slices.Contains(checkedKinds, user.Kind))
 	}
 	return slices.Contains(checkedKinds, user.Kind) || user.Kind == routing.KindIngressClass ||
 		user.Kind == routepolicy.Kind
 }
 
+// namesImport reports whether an object's references to ServiceImports are explicit.
+func (c *check) namesImport(user routing.ID) bool {
+	text, _ := json.Marshal(c.objects[user]) // It was decoded from JSON.
+	return user.Kind == routing.KindIngress || bytes.Contains(text, []byte(`"kind":"`+kindServiceImport+`"`))
+}
+
 // run completes the report.
 func (c *check) run() (*Report, error) {
 	c.classes = all[*networkingv1.IngressClass](c)
+	c.assumeParents()
+	c.assumeNamespaces()
 	out, err := c.resolve()
 	if err != nil {
 		return nil, err
 	}
+
+	attached, unattached := c.attachmentFindings(out)
 	controllers := c.nginxControllers()
 	for _, v := range Verdicts {
 		c.report.Summary[v] = 0
@@ -186,17 +209,30 @@ func (c *check) run() (*Report, error) {
 		if err != nil {
 			return nil, err
 		}
-		slices.SortStableFunc(o.Findings, func(a, b Finding) int { return b.Verdict.Rank() - a.Verdict.Rank() })
-		if len(o.Findings) > 0 && o.Findings[0].Verdict.Rank() > o.Verdict.Rank() {
-			o.Verdict = o.Findings[0].Verdict
-		}
 		if o.Verdict != "" {
-			c.report.Objects = append(c.report.Objects, o)
-			c.report.Summary[o.Verdict]++
+			o.Findings = append(o.Findings, attached[id]...)
 		}
+		c.report.add(o)
 	}
+	for _, o := range unattached {
+		c.report.add(o)
+	}
+
 	c.report.Grants = c.missingGrants(out)
 	return &c.report, nil
+}
+
+// add gives an object its worst verdict, and omits it if it has none.
+func (r *Report) add(o Object) {
+	slices.SortStableFunc(o.Findings, func(a, b Finding) int { return b.Verdict.Rank() - a.Verdict.Rank() })
+	if len(o.Findings) > 0 && o.Findings[0].Verdict.Rank() > o.Verdict.Rank() {
+		o.Verdict = o.Findings[0].Verdict
+	}
+
+	if o.Verdict != "" {
+		r.Objects = append(r.Objects, o)
+		r.Summary[o.Verdict]++
+	}
 }
 
 func (c *check) reports(namespace string) bool { return c.namespace == "" || c.namespace == namespace }
@@ -219,6 +255,8 @@ func (c *check) judge(id routing.ID, out outcome, controllers []nginxInstance) (
 		o.Findings = slices.Concat(out.ingressFindings(id, class != nil && isNginx(class.Spec.Controller)),
 			c.lostSettings(ing, controllers, out), c.lostPrivacy(ing, o.Class, out), c.deniedClients(o.Class), o.Findings)
 		c.noteController(o.Class)
+	case slices.Contains(gatewayKinds, id.Kind):
+		err = c.judgeGatewayObject(&o, out)
 	case slices.Contains(checkedKinds, id.Kind):
 		o.Verdict, o.Findings = out.envoyFindings(id)
 	}

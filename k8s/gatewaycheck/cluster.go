@@ -11,8 +11,8 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 
 	"causeway/internal/kinds"
+	"causeway/k8s/manifestfile"
 	"causeway/k8s/objects"
-	"causeway/k8s/precheck"
 	"causeway/lb/routing"
 )
 
@@ -20,7 +20,7 @@ import (
 type Reader interface {
 	List(ctx context.Context, kind, namespace, labels string) ([]objects.Object, error)
 	Get(ctx context.Context, id routing.ID) (objects.Object, error)
-	Find(ctx context.Context, q objects.Query) ([]precheck.Item, error)
+	Find(ctx context.Context, q objects.Query) ([]manifestfile.Item, error)
 }
 
 // parallelGets limits the load on the API server.
@@ -34,6 +34,10 @@ func Cluster(ctx context.Context, r Reader, namespace string) (*Report, error) {
 	c.sources = nil
 	c.fetch = func(ids []routing.ID) ([]routing.ID, error) { return c.get(ctx, r, ids) }
 	for _, kind := range slices.Concat(checkedKinds, contextKinds) {
+		_, selects := c.selectedLabels()
+		if (kind == kindNamespace && !selects) || (kind == kindClass && !c.hasAny(routing.KindGateway)) {
+			continue
+		}
 		if err := c.list(ctx, r, kind); err != nil {
 			return nil, err
 		}
@@ -45,7 +49,21 @@ func Cluster(ctx context.Context, r Reader, namespace string) (*Report, error) {
 	if err := c.findPolicies(ctx, r); err != nil {
 		return nil, err
 	}
+	if c.hasAny(gatewayKinds...) {
+		if err := c.findAttachments(ctx, r); err != nil {
+			return nil, err
+		}
+	}
 	return c.run()
+}
+
+func (c *check) hasAny(kinds ...string) bool {
+	for id := range c.objects {
+		if slices.Contains(kinds, id.Kind) {
+			return true
+		}
+	}
+	return false
 }
 
 // findPolicies adds the network policies. Pods are read only where one applies.
@@ -85,14 +103,13 @@ func (c *check) findPolicies(ctx context.Context, r Reader) error {
 	return find(kinds.Named("Namespace"), "")
 }
 
-func isClusterScoped(kind string) bool {
-	return kind == routing.KindIngressClass || kind == routing.KindClusterwideEnvoyConfig
-}
+func isClusterScoped(kind string) bool { return kinds.Named(kind).ClusterScoped }
 
 // list adds a kind's objects. It prefers those of all namespaces, because they can
 // affect the checked ones.
 func (c *check) list(ctx context.Context, r Reader, kind string) error {
 	found, err := r.List(ctx, kind, "", "")
+	c.unlisted[kind] = errors.Is(err, objects.ErrForbidden)
 	if errors.Is(err, objects.ErrForbidden) && c.namespace != "" && !isClusterScoped(kind) {
 		found, err = r.List(ctx, kind, c.namespace, "")
 		if effect := effectOfOthers[kind]; err == nil && effect != "" {
@@ -146,7 +163,8 @@ func (c *check) dropUnrelated() {
 	}
 	sharesHost := func(rule networkingv1.IngressRule) bool { return hosts[rule.Host] }
 	for id, o := range c.objects {
-		if id.Namespace == "" || id.Namespace == c.namespace || id.Kind == "ReferenceGrant" {
+		isShared := id.Kind == "ReferenceGrant" || id.Kind == routing.KindGateway || id.Kind == kindListenerSet
+		if id.Namespace == "" || id.Namespace == c.namespace || isShared {
 			continue
 		}
 		if ing, ok := o.(*networkingv1.Ingress); !ok || !slices.ContainsFunc(ing.Spec.Rules, sharesHost) {

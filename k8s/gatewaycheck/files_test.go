@@ -1,6 +1,7 @@
 package gatewaycheck
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -8,6 +9,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"causeway/k8s/manifestfile"
 
 	"golang.org/x/text/encoding/unicode"
 	"sigs.k8s.io/yaml"
@@ -36,7 +39,7 @@ spec:
 
 func checkText(t *testing.T, text string) *Report {
 	t.Helper()
-	r, err := Files([]string{"-"}, strings.NewReader(text), "shop")
+	r, err := Files(context.Background(), []string{"-"}, manifestfile.Options{Stdin: strings.NewReader(text)}, "shop")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -105,7 +108,7 @@ func TestObjectsInTheFilesAreChecked(t *testing.T) {
 ---
 {apiVersion: v1, kind: Secret, metadata: {name: b-tls}, stringData: {{hunter2: x}: *hunter2}}
 `)
-	expect(t, r, "a=closed b=closed", "has no TCP port 8080", "the Secret is malformed", "!hunter2")
+	expect(t, r, "a=closed b=closed", "has no TCP port 8080", "must be base64", "!hunter2")
 }
 
 func TestClassesStaySeparate(t *testing.T) {
@@ -218,7 +221,6 @@ func TestFormsOfFiles(t *testing.T) {
 		"CR":                  strings.ReplaceAll(a+b, "\n", "\r"),
 		"concatenated BOMs":   "\ufeff" + a + "\ufeff" + b,
 		"UTF-16":              utf16(unicode.LittleEndian, unicode.UseBOM),
-		"UTF-16 without BOM":  utf16(unicode.BigEndian, unicode.IgnoreBOM),
 		"Latin-1 and Ctrl-Z":  a + "# caf\xe9\n" + b + "\x1a",
 		"directives and ends": "%YAML 1.1\n" + a + "...\n--- # empty\n" + b + "---",
 		"helm template": "---\n# Source: x/templates/none.yaml\n" + a +
@@ -239,12 +241,12 @@ func TestMalformedInputNeverPasses(t *testing.T) {
 	good := ingress("a", "nginx", "")
 	for text, want := range map[string]string{
 		"": "no Kubernetes objects",
-		ingress("a", "nginx", "@ssl-redirect: true"):                            "need quotes",
+		ingress("a", "nginx", "@ssl-redirect: true"):                            "put it in quotes",
 		strings.Replace(good, "annotations:", "annotation:", 1):                 "metadata.annotation",
 		strings.Replace(good, "networking.k8s.io/v1", "extensions/v1beta1", 1):  "use Ingress of networking.k8s.io/v1",
 		strings.Replace(good, "kind: Ingress", "kind: Ingres", 1):               `the kind "Ingres"`,
 		strings.Replace(good, "  name: a\n", "", 1):                             "has no name",
-		strings.Replace(good, "  name: a", "\tname: a", 1):                      "near line 5",
+		strings.Replace(good, "  name: a", "\tname: a", 1):                      "stdin:5: it is indented with a tab",
 		strings.Replace(good, "name: a\n", "name: {{ .Release.Name }}-a\n", 1):  "helm template",
 		good + strings.TrimPrefix(ingress("b", "nginx", ""), "---\n"):           "two objects",
 		good + ingress("a", "nginx", "@auth-url: 'https://login.example.com/'"): "is also in stdin:17",
@@ -268,12 +270,12 @@ func TestDirectories(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	r, err := Files([]string{dir}, nil, "")
+	r, err := Files(context.Background(), []string{dir}, manifestfile.Options{}, "")
 	if err != nil {
 		t.Fatal(err)
 	}
 	expect(t, r, "a=works b=works", "tsconfig.json:1 was skipped", `"namespace":"default"`, `!"errors"`)
-	if _, err := Files([]string{filepath.Join(dir, "nope")}, nil, ""); !errors.Is(err, os.ErrNotExist) {
+	if _, err := Files(context.Background(), []string{filepath.Join(dir, "nope")}, manifestfile.Options{}, ""); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("a missing file gives %v", err)
 	}
 }

@@ -24,6 +24,10 @@ func (c *check) missingGrants(out outcome) (all []gatewayv1.ReferenceGrant) {
 	grants := map[routing.ID]gatewayv1.ReferenceGrantSpec{}
 	for _, r := range out.translator.Ungranted() {
 		group, checked := granteeGroups[r.From.Kind]
+		if slices.Contains(gatewayKinds, r.From.Kind) {
+			group = gatewayv1.GroupName
+			checked = true
+		}
 		if !checked || !c.reports(r.From.Namespace) {
 			continue
 		}

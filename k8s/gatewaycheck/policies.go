@@ -16,7 +16,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 
 	"causeway/identity"
-	"causeway/k8s/precheck"
+	"causeway/k8s/manifestfile"
 	"causeway/lb/gateway"
 	"causeway/lb/routing"
 	"causeway/policy"
@@ -32,12 +32,12 @@ type network struct {
 }
 
 // add ignores other kinds. namespace is the default.
-func (n *network) add(it precheck.Item, namespace string) {
+func (n *network) add(it manifestfile.Item, namespace string) {
 	var head struct{ Metadata metav1.ObjectMeta }
 	_ = json.Unmarshal(it.JSON, &head) // The API server would reject such an object.
 	namespace = cmp.Or(head.Metadata.Namespace, namespace)
 	var pod corev1.PodTemplateSpec
-	if json.Unmarshal(precheck.PodOf(it), &pod) == nil {
+	if json.Unmarshal(it.Pod(), &pod) == nil {
 		n.pods[namespace] = append(n.pods[namespace], pod)
 		return
 	}
@@ -99,7 +99,7 @@ func (n *network) targets(ref routing.ServicePort, service *corev1.Service) (all
 		t.Labels[policy.ServiceAccountLabel] = cmp.Or(pod.Spec.ServiceAccountName, "default")
 		for _, container := range slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers) {
 			for _, p := range container.Ports {
-				t.Labels[policy.PortLabels+p.Name] = policy.PortValue(cmp.Or(string(p.Protocol), "TCP"), int(p.ContainerPort))
+				t.Labels[identity.PortLabels+p.Name] = policy.PortValue(cmp.Or(string(p.Protocol), "TCP"), int(p.ContainerPort))
 				if p.Name != "" && p.Name == port.StrVal {
 					t.port = uint16(p.ContainerPort)
 				}

@@ -1,5 +1,5 @@
-// Package gatewaycheck predicts what Causeway would do with existing Ingresses and
-// Envoy configurations, for "clustermesh gateway check".
+// Package gatewaycheck predicts what Causeway would do with existing Ingresses, Gateways,
+// routes and Envoy configurations, for "clustermesh gateway check".
 //
 // [Files] and [Cluster] collect the objects, and run the controller's translator on
 // them as if every class were Causeway's. Nothing is written. A report never has
@@ -50,11 +50,11 @@ type Report struct {
 	Errors []string `json:"errors,omitempty"`
 }
 
-// Object is the outcome for an Ingress or an Envoy configuration, or for a
-// RoutePolicy or ConfigMap with a finding.
+// Object is the outcome for an Ingress, a Gateway, a route or an Envoy configuration, or for
+// a policy or ConfigMap with a finding.
 type Object struct {
 	routing.ID
-	// Class is an Ingress's present class.
+	// Class is the present class of an Ingress or a Gateway.
 	Class string `json:"class,omitempty"`
 	// Source is "FILE:LINE", if the object is from a file.
 	Source  string  `json:"source,omitempty"`
@@ -85,7 +85,7 @@ type Setting struct {
 }
 
 // Passed reports whether all objects can be moved as they are. With strict, they
-// must not differ either.
+// must not differ either. Having checked nothing is no pass.
 func (r *Report) Passed(strict bool) bool {
 	// The objects that Cilium generates are ignored without such a finding.
 	fails := func(f Finding) bool { return f.Verdict.Fails(strict) }
@@ -94,5 +94,5 @@ func (r *Report) Passed(strict bool) bool {
 			return false
 		}
 	}
-	return len(r.Errors) == 0
+	return len(r.Errors) == 0 && len(r.Objects) > 0
 }

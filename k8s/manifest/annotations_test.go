@@ -26,7 +26,7 @@ func TestUnimplementedCiliumAnnotations(t *testing.T) {
 			!strings.Contains(remarks[0].Message, key) {
 			t.Errorf("%s: %+v, %v", key, row, remarks)
 		}
-		if d, err := convert(s); err != nil || !d.Global || !maps.Equal(d.Annotations, others) || len(d.Warnings) != 1 {
+		if d, err := convert(s, false); err != nil || !d.Global || !maps.Equal(d.Annotations, others) || len(d.Warnings) != 1 {
 			t.Errorf("%s in a manifest: %+v, %v", key, d, err)
 		}
 	}

@@ -16,25 +16,25 @@ import (
 	"causeway/lb/globaldns/declare"
 )
 
-// defaultNamespace applies to objects without a namespace, as in kubectl.
-const defaultNamespace = "default"
-
 // convert turns a Service into a Declaration. Its error names the unsupported
 // field.
-func convert(s *corev1.Service) (Declaration, error) {
+func convert(s *corev1.Service, exported bool) (Declaration, error) {
 	if err := checkSupported(&s.Spec); err != nil {
 		return Declaration{}, err
 	}
-	name, err := serviceName(s)
-	if err != nil {
-		return Declaration{}, err
+	if problems := validation.IsDNS1123Label(s.Name); len(problems) > 0 {
+		return Declaration{}, fmt.Errorf("metadata.name %.80q: %s", s.Name, strings.Join(problems, ", "))
 	}
 	if declare.Annotated(s.Annotations) {
 		return Declaration{}, fmt.Errorf("annotation %s needs a LoadBalancer Service, and so Kubernetes: "+
 			"put it on a Gateway or an Ingress instead", declare.Annotation)
 	}
 	annotations, warnings := lb.NormalizeAnnotations(s.Annotations)
-	options, err := lb.ParseAnnotations(annotations)
+	service := lb.Service{Name: lb.Name{Namespace: s.Namespace, Name: s.Name}, Annotations: annotations}
+	if exported {
+		service = service.WithExport()
+	}
+	options, err := lb.ParseAnnotations(service.Annotations)
 	if err != nil {
 		return Declaration{}, err
 	}
@@ -53,16 +53,13 @@ func convert(s *corev1.Service) (Declaration, error) {
 	if err != nil {
 		return Declaration{}, err
 	}
-	service := lb.Service{
-		Name:        name,
-		Global:      options.Global,
-		Shared:      options.Shared,
-		Affinity:    options.Affinity,
-		ClusterIPs:  ips,
-		Ports:       ports,
-		Selector:    s.Spec.Selector,
-		Annotations: annotations,
-	}
+
+	service.Global = options.Global
+	service.Shared = options.Shared
+	service.Affinity = options.Affinity
+	service.ClusterIPs = ips
+	service.Ports = ports
+	service.Selector = s.Spec.Selector
 	service.TrafficDistribution = fields.Value(s.Spec.TrafficDistribution)
 	if service.TrafficDistribution != "" && !service.Global {
 		return Declaration{}, fmt.Errorf(`spec.trafficDistribution needs the annotation %s: "true" outside Kubernetes`,
@@ -85,23 +82,6 @@ func checkStorable(s lb.Service) error {
 // longAddress has the longest possible text form.
 var longAddress = netip.MustParseAddr("fdff:ffff:ffff:ffff:ffff:ffff:ffff:ffff")
 
-func serviceName(s *corev1.Service) (lb.Name, error) {
-	if s.Name == "" && s.GenerateName != "" {
-		return lb.Name{}, errors.New("metadata.generateName is not supported: set metadata.name")
-	}
-	if problems := validation.IsDNS1123Label(s.Name); len(problems) > 0 {
-		return lb.Name{}, fmt.Errorf("metadata.name %.80q: %s", s.Name, strings.Join(problems, ", "))
-	}
-	namespace := s.Namespace
-	if namespace == "" {
-		namespace = defaultNamespace
-	}
-	if problems := validation.IsDNS1123Label(namespace); len(problems) > 0 {
-		return lb.Name{}, fmt.Errorf("metadata.namespace %.80q: %s", namespace, strings.Join(problems, ", "))
-	}
-	return lb.Name{Namespace: namespace, Name: s.Name}, nil
-}
-
 // checkSupported rejects fields that would have no effect. It accepts the
 // defaults that the API server fills in.
 func checkSupported(spec *corev1.ServiceSpec) error {
@@ -109,14 +89,14 @@ func checkSupported(spec *corev1.ServiceSpec) error {
 		return err
 	}
 	if a := spec.SessionAffinity; a != "" && a != corev1.ServiceAffinityNone {
-		return fmt.Errorf("spec.sessionAffinity %.80q is not available in this version, only None is", a)
+		return fmt.Errorf("spec.sessionAffinity %.80q needs Kubernetes, which this cluster does not have: remove it", a)
 	}
 	if p := spec.InternalTrafficPolicy; p != nil && *p != corev1.ServiceInternalTrafficPolicyCluster {
-		return fmt.Errorf("spec.internalTrafficPolicy %.80q is not available in this version, only Cluster is", *p)
+		return fmt.Errorf("spec.internalTrafficPolicy %.80q needs Kubernetes, which this cluster does not have: remove it", *p)
 	}
 	if spec.PublishNotReadyAddresses {
 		return errors.New(
-			"spec.publishNotReadyAddresses is not available in this version: only ready endpoints are backends")
+			"spec.publishNotReadyAddresses needs Kubernetes, which this cluster does not have: remove it")
 	}
 	if d := spec.TrafficDistribution; d != nil && lb.ParseDistribution(*d) == lb.Anywhere {
 		return fmt.Errorf("spec.trafficDistribution %.80q is not known: use PreferSameZone or PreferSameNode", *d)
@@ -130,7 +110,8 @@ func checkType(spec *corev1.ServiceSpec) error {
 	case corev1.ServiceTypeExternalName:
 		return errors.New("spec.type ExternalName is a DNS alias without backends, which Causeway does not serve")
 	case corev1.ServiceTypeNodePort, corev1.ServiceTypeLoadBalancer:
-		return fmt.Errorf("spec.type %s is not available in this version, only ClusterIP is", spec.Type)
+		return fmt.Errorf("spec.type %s needs Kubernetes, which this cluster does not have: use ClusterIP, and "+
+			"a Gateway with a TCPRoute or an HTTPRoute for clients outside the mesh", spec.Type)
 	default:
 		return fmt.Errorf("spec.type %.80q is not known, only ClusterIP is available", spec.Type)
 	}
@@ -198,19 +179,21 @@ func convertPort(p corev1.ServicePort) (lb.ServicePort, error) {
 	if p.NodePort != 0 {
 		return lb.ServicePort{}, errors.New("nodePort has no effect on a Service of type ClusterIP: remove it")
 	}
-	target := port
+	converted := lb.ServicePort{Name: p.Name, Protocol: protocol, Port: port}
 	switch zero := (intstr.IntOrString{}); {
-	case p.TargetPort == zero: // the same as port
+	case p.TargetPort == zero:
+		converted.TargetPort = port
 	case p.TargetPort.Type == intstr.String:
-		return lb.ServicePort{}, fmt.Errorf(
-			"targetPort %.80q is a name: use the number, because there is no container spec to resolve it",
-			p.TargetPort.StrVal)
+		converted.TargetName = p.TargetPort.StrVal
+		if problems := validation.IsValidPortName(converted.TargetName); len(problems) > 0 {
+			return lb.ServicePort{}, fmt.Errorf("targetPort %.80q must be a number without quotes, or a name that %s",
+				converted.TargetName, problems[0])
+		}
 	default:
-		if target, err = portNumber("targetPort", p.TargetPort.IntVal); err != nil {
+		if converted.TargetPort, err = portNumber("targetPort", p.TargetPort.IntVal); err != nil {
 			return lb.ServicePort{}, err
 		}
 	}
-	converted := lb.ServicePort{Name: p.Name, Protocol: protocol, Port: port, TargetPort: target}
 	if p.AppProtocol != nil {
 		if problems := content.IsLabelKey(*p.AppProtocol); len(problems) > 0 {
 			return lb.ServicePort{}, fmt.Errorf("appProtocol %.80q: %s", *p.AppProtocol, strings.Join(problems, ", "))

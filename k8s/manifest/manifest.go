@@ -1,236 +1,287 @@
-// Package manifest reads Services and policies from the YAML that users apply without
-// Kubernetes.
+// Package manifest validates the objects that users apply without Kubernetes, and sorts them by the
+// part of the agent that stores them. The CLI runs it to name files and lines, and the agent again.
 package manifest
 
 import (
-	"bufio"
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
-	"strings"
+	"reflect"
 
-	"golang.org/x/text/encoding/unicode"
-	"golang.org/x/text/transform"
-	corev1 "k8s.io/api/core/v1"
-	discoveryv1 "k8s.io/api/discovery/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	utilyaml "k8s.io/apimachinery/pkg/util/yaml"
-	strictjson "sigs.k8s.io/json"
-	"sigs.k8s.io/yaml"
+	"k8s.io/apimachinery/pkg/util/validation"
 
+	"causeway/internal/yamlfile"
+	"causeway/k8s/manifestfile"
 	"causeway/lb"
+	"causeway/lb/gateway"
+	"causeway/lb/routing"
+	"causeway/policy"
 )
 
-// MaxManifest is the maximum size of a manifest file, in bytes.
-const MaxManifest = 1 << 20
+// Parts is a set of the stores that hold objects.
+type Parts uint8
 
-// ParseServices parses Services, their manual endpoints and Lists, from YAML or
-// JSON. It rejects the whole file if any part is unsupported, so that no field
-// is silently ignored. The error names the document, Service and field.
-//
-// The caller fills in Cluster and ClusterID. ClusterIPs holds only the addresses
-// that the manifest requests; the cluster allocates those of any remaining IP
-// families.
-func ParseServices(data []byte) ([]Declaration, error) {
-	if len(data) > MaxManifest {
-		return nil, fmt.Errorf("the file has %d bytes, at most %d are allowed", len(data), MaxManifest)
+// The parts. Namespaces, Secrets and ReferenceGrants belong to both Policies and Gateways.
+const (
+	Policies Parts = 1 << iota
+	Gateways
+	Services
+
+	All = Policies | Gateways | Services
+)
+
+// Options says how to parse.
+type Options struct {
+	// Parts selects the kinds. The others are skipped.
+	Parts Parts
+	// Cluster owns the policies. It matters only to an agent.
+	Cluster string
+	// Namespace acts like kubectl's --namespace, and may be empty.
+	Namespace string
+}
+
+// Set is the content of some manifests.
+type Set struct {
+	// Services lack Cluster and ClusterID. Their ClusterIPs are only those that they request.
+	Services []Declaration
+	// Exports names the Services of the ServiceExports.
+	Exports  []lb.Name
+	Policies []policy.Document
+	Keys     []Key
+	Gateway  []gateway.Object
+
+	// Objects has all of those as the input has them, and Skipped the rest of the input.
+	Objects []*Object
+	Skipped []*Object
+	// Ignored has the places of the documents in directories that are no Kubernetes objects.
+	Ignored []string
+}
+
+// Object is one object of the input.
+type Object struct {
+	manifestfile.Item
+	ID routing.ID
+	// Parts has the stores that take the object, whether or not they were selected.
+	Parts Parts
+	// Why says why it was skipped, unless that is its kind.
+	Why string
+
+	meta metav1.ObjectMeta
+	// resolvesPort is set for a workload that has the number of a Service's named port.
+	resolvesPort bool
+}
+
+// parser collects the errors of all objects.
+type parser struct {
+	Options
+	Set
+	problems manifestfile.Input
+}
+
+func (p *parser) fail(o *Object, err error) {
+	subject := o.Kind
+	if o.ID.Name != "" {
+		subject = fmt.Sprintf("%.200s", o.ID)
 	}
-	documents, err := split(data)
-	if err != nil {
+	p.problems.Errors = append(p.problems.Errors, o.Explain(subject, err))
+}
+
+// Parse rejects all objects if any part of one is unsupported, so that no field is silently
+// ignored. The result does not depend on how they are spread over files and lists.
+func Parse(items []manifestfile.Item, o Options) (*Set, error) {
+	p := &parser{Options: o}
+
+	var known []*Object
+	seen := map[routing.ID]*Object{}
+	for _, it := range items {
+		object := &Object{Item: it, ID: routing.ID{Kind: it.Kind}}
+		switch isNew, err := p.identify(object, seen); {
+		case err != nil:
+			p.fail(object, err)
+		case isNew:
+			known = append(known, object)
+		}
+	}
+
+	skipWorkloadSettings(known)
+	for _, object := range known {
+		if object.Parts&p.Parts == 0 {
+			p.Skipped = append(p.Skipped, object)
+		} else {
+			p.Objects = append(p.Objects, object)
+		}
+	}
+
+	for _, object := range p.Objects {
+		if err := p.add(object); err != nil {
+			p.fail(object, err)
+		}
+	}
+	p.addServices()
+
+	if err := p.problems.Err(); err != nil {
 		return nil, err
 	}
-	var m serviceManifest
-	for i, document := range documents {
-		if err := m.addDocument(document); err != nil {
-			return nil, fmt.Errorf("document %d: %w", i+1, err)
-		}
-	}
-	for _, s := range m.slices {
-		if err := attachSlice(m.services, &s); err != nil {
-			return nil, fmt.Errorf("EndpointSlice %.80q: %w", s.Name, err)
-		}
-	}
-	if len(m.services) == 0 {
-		return nil, errors.New("the file has no Service")
-	}
-	if err := checkUnique(m.services); err != nil {
-		return nil, err
-	}
-	for i, s := range m.services {
-		if !s.Global && len(s.Selector)+len(s.Slices) == 0 {
-			m.services[i].Warnings = append(s.Warnings, "it has no backends: add spec.selector, or an EndpointSlice to the file")
-		}
-	}
-	return m.services, nil
+	return &p.Set, nil
 }
 
-// serviceManifest holds the objects of a file.
-type serviceManifest struct {
-	services []Declaration
-	slices   []discoveryv1.EndpointSlice
-}
-
-// Declaration is a Service parsed from a manifest, before cluster IP allocation.
-type Declaration struct {
-	lb.Service
-	// Families specifies the requested cluster IP families.
-	Families lb.FamilyRequest
-	// Warnings describe annotations that are valid but have no effect.
-	Warnings []string
-}
-
-// checkUnique rejects a file that declares a Service twice.
-func checkUnique(services []Declaration) error {
-	seen := map[lb.Name]bool{}
-	for _, s := range services {
-		if seen[s.Name] {
-			return fmt.Errorf("the file has service %s twice", s.Name)
-		}
-		seen[s.Name] = true
+// identify fills in an object's name and parts. It reports false for the copy of an earlier one,
+// and for a document that is no object.
+func (p *parser) identify(o *Object, seen map[routing.ID]*Object) (isNew bool, err error) {
+	if o.Kind == "" && !o.Named && !resemblesObject(o.Item) {
+		p.Ignored = append(p.Ignored, o.Source)
+		return false, nil
 	}
-	return nil
-}
 
-// split returns the documents of a file as JSON, without empty ones.
-func split(data []byte) ([][]byte, error) {
-	// A byte order mark identifies UTF-16, which Windows PowerShell writes.
-	data, _, err := transform.Bytes(unicode.BOMOverride(transform.Nop), data)
+	kind, err := kindOf(o.Item)
 	if err != nil {
-		return nil, fmt.Errorf("the file's encoding does not match its byte order mark: %w", err)
+		return false, err
 	}
-	// YAML accepts CR alone as a line break, but the reader splits only at LF.
-	data = bytes.ReplaceAll(bytes.ReplaceAll(data, []byte("\r\n"), []byte("\n")), []byte("\r"), []byte("\n"))
-	// YAML may begin with a brace too, but hardly with a quoted key.
-	if rest, ok := bytes.CutPrefix(bytes.TrimSpace(data), []byte("{")); ok &&
-		bytes.HasPrefix(bytes.TrimSpace(rest), []byte(`"`)) && !bytes.Contains(data, []byte("\n---")) {
-		return splitJSON(data)
-	}
-	var documents [][]byte
-	reader := utilyaml.NewYAMLReader(bufio.NewReader(bytes.NewReader(data)))
-	for {
-		raw, err := reader.Read()
-		if errors.Is(err, io.EOF) {
-			return documents, nil
-		}
-		if err != nil {
-			return nil, fmt.Errorf("after document %d: %w", len(documents), err)
-		}
-		document, err := yaml.YAMLToJSONStrict(raw)
-		if err != nil {
-			return nil, fmt.Errorf("document %d: %w", len(documents)+1, err)
-		}
-		if string(document) != "null" {
-			documents = append(documents, document)
-		}
-	}
-}
+	o.Parts = kind.parts
 
-// splitJSON splits concatenated JSON objects, as written by "kubectl get -o
-// json" and jq.
-func splitJSON(data []byte) ([][]byte, error) {
-	var documents [][]byte
-	decoder := json.NewDecoder(bytes.NewReader(data))
-	for {
-		var document json.RawMessage
-		err := decoder.Decode(&document)
-		if errors.Is(err, io.EOF) {
-			return documents, nil
-		}
-		if err != nil {
-			return nil, fmt.Errorf("document %d: %w", len(documents)+1, err)
-		}
-		documents = append(documents, document)
+	var head struct {
+		Metadata metav1.ObjectMeta `json:"metadata"`
 	}
-}
+	err = yamlfile.DecodeKnown(o.JSON, &head)
+	o.meta = head.Metadata
+	o.ID.Name = o.meta.Name
+	o.ID.Namespace = o.meta.Namespace
+	if o.Parts&p.Parts == 0 {
+		return true, nil
+	}
 
-// addDocument reads one object, or a list of them.
-func (m *serviceManifest) addDocument(document []byte) error {
-	var kind metav1.TypeMeta
-	if err := json.Unmarshal(document, &kind); err != nil {
-		return fmt.Errorf("it is not a Kubernetes object: %w", err)
-	}
 	switch {
-	case kind.Kind == "":
-		return errors.New("it has no kind")
-	case kind.APIVersion == "v1" && (kind.Kind == "List" || kind.Kind == "ServiceList"):
-		return m.addList(document)
+	case o.Encrypted:
+		return false, errors.New("it is encrypted: apply the output of sops --decrypt")
+	case o.Doubt() != nil || err != nil:
+		return false, cmp.Or(o.Doubt(), err)
+	case o.meta.Name == "" && o.meta.GenerateName != "":
+		return false, errors.New("metadata.generateName is not supported: set metadata.name")
 	}
-	return m.addObject(kind, document)
+	if o.ID, err = Qualify(o.ID, p.Namespace); err != nil {
+		return false, err
+	}
+
+	earlier := seen[o.ID]
+	if earlier != nil && !earlier.equals(o) {
+		return false, fmt.Errorf("it is declared twice, and differently in %s: remove one", earlier.Source)
+	}
+	seen[o.ID] = cmp.Or(earlier, o)
+	return earlier == nil, nil
 }
 
-func (m *serviceManifest) addObject(kind metav1.TypeMeta, object []byte) error {
-	switch kind.APIVersion + " " + kind.Kind {
-	case "v1 Service":
-		s, err := parseService(object)
-		m.services = append(m.services, s)
-		return err
-	case "v1 Endpoints":
-		converted, err := parseEndpoints(object)
-		m.slices = append(m.slices, converted...)
-		return err
-	case "discovery.k8s.io/v1 EndpointSlice":
-		m.slices = append(m.slices, discoveryv1.EndpointSlice{})
-		return strict(object, &m.slices[len(m.slices)-1])
+// Qualify validates the name of an object of a supported kind, and gives it its namespace.
+func Qualify(id routing.ID, namespace string) (routing.ID, error) {
+	switch {
+	case id.Name == "":
+		return id, errors.New("metadata.name is required")
+	case len(validation.IsDNS1123Subdomain(id.Name)) > 0:
+		return id, fmt.Errorf(`metadata.name %.80q must consist of lower-case letters, digits, "-" and "."`, id.Name)
+	case supported()[id.Kind].ClusterScoped:
+		id.Namespace = ""
+		return id, nil
 	}
-	return fmt.Errorf("kind %q of apiVersion %q is not supported, only Service, Endpoints and List of v1, "+
-		"and EndpointSlice of discovery.k8s.io/v1 are", kind.Kind, kind.APIVersion)
+
+	id.Namespace = cmp.Or(id.Namespace, namespace, metav1.NamespaceDefault)
+	if len(validation.IsDNS1123Label(id.Namespace)) > 0 {
+		return id, fmt.Errorf(`metadata.namespace %.80q must consist of lower-case letters, digits and "-"`, id.Namespace)
+	}
+	if namespace != "" && id.Namespace != namespace {
+		return id, fmt.Errorf("metadata.namespace is not %.80q: omit --namespace", namespace)
+	}
+	return id, nil
 }
 
-// list is a List whose items keep their own kinds.
-type list struct {
-	metav1.TypeMeta `json:",inline"`
-	metav1.ListMeta `json:"metadata"`
-	Items           []json.RawMessage `json:"items"`
+// fields returns the object with its type and namespace, which a list or a flag may have given it.
+func (o *Object) fields() (fields map[string]any) {
+	decoder := json.NewDecoder(bytes.NewReader(o.JSON))
+	decoder.UseNumber()
+	_ = decoder.Decode(&fields) // It is a mapping.
+
+	fields["apiVersion"] = o.APIVersion
+	fields["kind"] = o.Kind
+	if metadata, ok := fields["metadata"].(map[string]any); ok && o.ID.Namespace != "" {
+		metadata["namespace"] = o.ID.Namespace
+	}
+	return fields
 }
 
-func (m *serviceManifest) addList(document []byte) error {
-	var l list
-	if err := strict(document, &l); err != nil {
-		return err
-	}
-	for i, item := range l.Items {
-		var kind metav1.TypeMeta
-		if err := json.Unmarshal(item, &kind); err != nil {
-			return fmt.Errorf("item %d is not a Kubernetes object: %w", i+1, err)
+func (o *Object) equals(other *Object) bool { return reflect.DeepEqual(o.fields(), other.fields()) }
+
+// text returns fields as JSON.
+func (o *Object) text() []byte {
+	text, _ := json.Marshal(o.fields()) // It was decoded from JSON.
+	return text
+}
+
+// add parses an object of the policies or the gateways.
+func (p *parser) add(o *Object) error {
+	if o.Parts&p.Parts&Gateways != 0 {
+		parsed, err := parseGatewayObject(o)
+		if err != nil {
+			return err
 		}
-		if l.Kind == "ServiceList" && kind == (metav1.TypeMeta{}) {
-			kind = metav1.TypeMeta{APIVersion: "v1", Kind: "Service"}
-		}
-		if err := m.addObject(kind, item); err != nil {
-			return fmt.Errorf("item %d: %w", i+1, err)
-		}
+		p.Gateway = append(p.Gateway, parsed)
 	}
-	return nil
+
+	switch {
+	case o.Parts&p.Parts&Policies == 0:
+		return nil
+	case o.Kind == KindSecret || o.Kind == KindGrant:
+		key, err := parseKey(o)
+		p.Keys = append(p.Keys, key)
+		return err
+	}
+
+	d, err := parsePolicy(p.Cluster, o)
+	p.Policies = append(p.Policies, d)
+	return err
 }
 
-func parseService(document []byte) (Declaration, error) {
-	var service corev1.Service
-	if err := strict(document, &service); err != nil {
-		return Declaration{}, err
+// Request returns the body that gives an agent those objects of one part that match.
+func (s *Set) Request(part Parts, match func(*Object) bool) []byte {
+	var body []byte
+	for _, o := range s.Objects {
+		if o.Parts&part != 0 && match(o) {
+			body = append(append(body, o.text()...), '\n')
+		}
 	}
-	s, err := convert(&service)
+
+	for _, o := range s.Skipped {
+		if part == Services && body != nil && o.resolvesPort {
+			body = append(append(body, o.portsOnly()...), '\n')
+		}
+	}
+	return body
+}
+
+// ParseRequest parses the body of a request to an agent for one part. It rejects other kinds,
+// because the response does not name skipped ones.
+func ParseRequest(body io.Reader, o Options) (*Set, error) {
+	data, err := yamlfile.ReadAll(body, "the input", yamlfile.Small.Bytes)
 	if err != nil {
-		return Declaration{}, fmt.Errorf("service %s: %w", displayName(&service), err)
+		return nil, err
 	}
-	return s, nil
-}
-
-// strict decodes like the API server with strict field validation: unknown and
-// duplicate fields are errors.
-func strict(document []byte, v any) error {
-	problems, err := strictjson.UnmarshalStrict(document, v)
+	items, err := manifestfile.Parse(data)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	return errors.Join(problems...)
-}
+	set, err := Parse(items, o)
+	if err != nil {
+		return nil, err
+	}
 
-func displayName(s *corev1.Service) string {
-	name := s.Namespace + "/" + s.Name
-	if len(name) > 320 {
-		name = name[:320] + "…"
+	for _, skipped := range set.Skipped {
+		if !skipped.resolvesPort {
+			return nil, fmt.Errorf(`%s: the kind %.80q is not supported here: use "clustermesh apply"`, skipped.Source, skipped.Kind)
+		}
 	}
-	return strings.TrimPrefix(name, "/")
+	if len(set.Objects) == 0 {
+		return nil, errors.New("the input has no objects")
+	}
+	return set, nil
 }

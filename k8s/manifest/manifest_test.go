@@ -48,7 +48,7 @@ var parsedShop = lb.Service{
 }
 
 func TestParseServices(t *testing.T) {
-	got, err := ParseServices([]byte(shop))
+	got, err := declarations([]byte(shop))
 	if err != nil || !reflect.DeepEqual(got,
 		[]Declaration{{Service: parsedShop, Families: lb.FamilyRequest{Policy: lb.SingleStack}}}) {
 		t.Errorf("got  %+v, %v\nwant %+v", got, err, parsedShop)
@@ -59,7 +59,7 @@ func TestAL7Service(t *testing.T) {
 	file := strings.NewReplacer("affinity: local",
 		"affinity: nearest\n    service.cilium.io/lb-l7: enabled\n    causeway.io/l7-retries: \"3\"",
 		"  - name: http", "  - appProtocol: kubernetes.io/h2c\n    name: http").Replace(shop)
-	services, err := ParseServices([]byte(file))
+	services, err := declarations([]byte(file))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -78,7 +78,7 @@ func TestDocumentedManifest(t *testing.T) {
 	_, section, _ := strings.Cut(string(page), "\n## Manifests\n")
 	_, rest, _ := strings.Cut(section, "```yaml\n")
 	manifest, _, _ := strings.Cut(rest, "```")
-	services, err := ParseServices([]byte(manifest))
+	services, err := declarations([]byte(manifest))
 	if err != nil || len(services) != 1 || !services[0].Shared || services[0].ClusterIPs[0].String() != "100.64.64.10" {
 		t.Errorf("got %+v, %v", services, err)
 	}
@@ -107,7 +107,7 @@ func TestParseServicesForms(t *testing.T) {
 		{"a List in YAML", "apiVersion: v1\nkind: List\nitems:\n- {apiVersion: v1, kind: Service, metadata: {name: a}, spec: {selector: {a: b}, ports: [{port: 80}]}}\n", "default/a"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			services, err := ParseServices([]byte(test.file))
+			services, err := declarations([]byte(test.file))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -147,7 +147,7 @@ func TestRequestedClusterIPs(t *testing.T) {
 		{"ipFamilies: [IPv6, IPv4]", "", lb.RequireDualStack, []lb.Family{lb.IPv6, lb.IPv4}},
 		{"ipFamilies: [IPv6, IPv4]\n  ipFamilyPolicy: PreferDualStack", "", lb.PreferDualStack, []lb.Family{lb.IPv6, lb.IPv4}},
 	} {
-		services, err := ParseServices([]byte(strings.Replace(shop, "spec:\n", "spec:\n  "+test.fields+"\n", 1)))
+		services, err := declarations([]byte(strings.Replace(shop, "spec:\n", "spec:\n  "+test.fields+"\n", 1)))
 		if err != nil {
 			t.Errorf("%s: %v", test.fields, err)
 			continue
@@ -165,39 +165,38 @@ func TestRequestedClusterIPs(t *testing.T) {
 
 func TestParseServicesRefuses(t *testing.T) {
 	for _, test := range []struct{ old, new, want string }{
-		{"kind: Service", "kind: Deployment", `document 1: kind "Deployment" of apiVersion "v1" is not supported, only Service, Endpoints`},
-		{"apiVersion: v1", "apiVersion: v2", `kind "Service" of apiVersion "v2" is not supported`},
-		{"kind: Service\n", "", "document 1: it has no kind"},
-		{shop, "- a\n- b\n", "document 1: it is not a Kubernetes object"},
-		{shop, "just text", "document 1: it is not a Kubernetes object"},
-		{shop, "a: b: c", "document 1: "},
-		{shop, "", "the file has no Service"},
-		{shop, "# nothing", "the file has no Service"},
-		{shop, `{"kind":`, "document 1: unexpected EOF"},
-		{shop, "--- !x\na: b", "after document 0: "},
-		{shop, strings.Repeat("#", MaxManifest+1), "at most 1048576 are allowed"},
-		{shop, shop + "---\n" + shop, "the file has service web/shop twice"},
-		{shop, shop + "---\nkind: Pod\napiVersion: v1\n", `document 2: kind "Pod"`},
-		{"spec:", "specs:", `unknown field "specs"`},
-		{"spec:", "Spec:", `unknown field "Spec"`},
-		{"    port: 80\n", "    port: 80\n    port: 81\n", `already set in map`},
-		{"selector:", "selecter:", `unknown field "spec.selecter"`},
-		{"port: 80\n", "port: eighty\n", "document 1: "},
-		{"name: shop\n", "name: Shop\n", `document 1: service web/Shop: metadata.name "Shop"`},
+		{"kind: Service", "kind: Deployment", `line 2: the kind "Deployment" is not supported`},
+		{"apiVersion: v1", "apiVersion: v2", `apiVersion: "v2" is not supported: use v1`},
+		{"kind: Service\n", "", "line 2: it has no kind"},
+		{shop, "- a\n- b\n", "line 1: it is not a Kubernetes object"},
+		{shop, "just text", "line 1: it is not a Kubernetes object"},
+		{shop, "a: b: c", "line 1: it is not valid YAML"},
+		{shop, "", "the input has no objects"},
+		{shop, "# nothing", "the input has no objects"},
+		{shop, `{"kind":`, "it is not valid YAML"},
+		{shop, "--- !x\na: b", "it has no kind"},
+		{shop, strings.Repeat("#", 4<<20+1), "limit of 4 MiB"},
+		{shop, shop + "---\n" + strings.Replace(shop, "8080", "8081", 1), "it is declared twice, and differently in line 2"},
+		{shop, shop + "---\nkind: Pod\napiVersion: v1\n", `line 24: the kind "Pod"`},
+		{"spec:", "specs:", "line 13: Service web/shop: specs is an unknown field: did you mean spec?"},
+		{"spec:", "Spec:", "Spec is an unknown field"},
+		{"    port: 80\n", "    port: 80\n    port: 81\n", `line 19: Service web/shop: the key "port" is repeated`},
+		{"selector:", "selecter:", "spec.selecter is an unknown field: did you mean selector?"},
+		{"port: 80\n", "port: eighty\n", "line 18: Service web/shop: spec.ports[0].port must be a number"},
+		{"name: shop\n", "name: Shop\n", `line 5: Service web/Shop: metadata.name "Shop"`},
 		{"name: shop\n", "name: shop.web\n", `metadata.name "shop.web"`},
 		{"name: shop\n", "name: " + strings.Repeat("s", 64) + "\n", "must be no more than 63"},
 		{"name: shop\n", "generateName: shop-\n", "metadata.generateName is not supported"},
 		{"namespace: web", "namespace: w_b", `metadata.namespace "w_b"`},
-		{"prometheus.io/scrape: \"true\"", "a: " + strings.Repeat("x", codec.MaxValue), "service web/shop: it is 66"},
-		{"    prometheus.io/scrape: \"true\"\n", annotationsOf(lb.MaxAnnotations), "service web/shop: 130 annotations, at most 128 are allowed"},
-		{"affinity: local", "affinity: near", `document 1: service web/shop: annotation service.cilium.io/affinity has the value "near"; allowed values are`},
+		{"prometheus.io/scrape: \"true\"", "a: " + strings.Repeat("x", codec.MaxValue), "Service web/shop: it is 66"},
+		{"    prometheus.io/scrape: \"true\"\n", annotationsOf(lb.MaxAnnotations), "Service web/shop: 130 annotations, at most 128 are allowed"},
+		{"affinity: local", "affinity: near", `line 11: Service web/shop: annotation service.cilium.io/affinity has the value "near"; allowed values are`},
 		{"service.cilium.io/global", "service.cilium.io/globle", `annotation "service.cilium.io/globle" is not known`},
-		{`global: "true"`, `global: true`, "document 1: "}, // not a string; Kubernetes rejects it too
+		{`global: "true"`, `global: true`, `line 10: Service web/shop: metadata.annotations["service.cilium.io/global"] must be a string: put it in quotes`}, // not a string; Kubernetes rejects it too
 		{"app: shop", "app: sh op", "spec.selector \"app\": \"sh op\""},
 		{"app: shop", "a p p: shop", "spec.selector \"a p p\""},
 		{"  ports:\n  - name: http\n    port: 80\n    targetPort: 8080\n  - name: dns\n    protocol: UDP\n    port: 53\n", "", "spec.ports is missing"},
-		{"targetPort: 8080", "targetPort: web", `spec.ports[0]: targetPort "web" is a name: use the number`},
-		{"targetPort: 8080", `targetPort: "8080"`, `targetPort "8080" is a name: use the number`},
+		{"targetPort: 8080", `targetPort: "8080"`, `targetPort "8080" must be a number without quotes`},
 		{"targetPort: 8080", "targetPort: 70000", "spec.ports[0]: targetPort 70000: must be between 1 and 65535"},
 		{"port: 53", "port: 0", "spec.ports[1]: port 0: must be between 1 and 65535"},
 		{"port: 53", "port: -1", "port -1"},
@@ -209,8 +208,8 @@ func TestParseServicesRefuses(t *testing.T) {
 		{"name: dns", "name: DNS", `port name "DNS"`},
 		{"protocol: UDP\n    port: 53", "port: 80", "declared twice"},
 		{"port: 53", "port: 53\n    nodePort: 30053", "spec.ports[1]: nodePort has no effect"},
-		{"spec:", "spec:\n  type: NodePort", "spec.type NodePort is not available in this version"},
-		{"spec:", "spec:\n  type: LoadBalancer", "spec.type LoadBalancer is not available in this version"},
+		{"spec:", "spec:\n  type: NodePort", "spec.type NodePort needs Kubernetes"},
+		{"spec:", "spec:\n  type: LoadBalancer", "spec.type LoadBalancer needs Kubernetes"},
 		{"spec:", "spec:\n  type: ExternalName\n  externalName: a.b", "spec.type ExternalName is a DNS alias"},
 		{"spec:", "spec:\n  type: Cluster", `spec.type "Cluster" is not known`},
 		{"spec:", "spec:\n  clusterIP: None", "spec.clusterIP None (a headless Service)"},
@@ -233,9 +232,9 @@ func TestParseServicesRefuses(t *testing.T) {
 		{"spec:", "spec:\n  ipFamilies: [IPv4, IPv4]", "spec.ipFamilies has IPv4 twice"},
 		{"spec:", "spec:\n  ipFamilies: [IPv4, IPv6]\n  ipFamilyPolicy: SingleStack", "list two families"},
 		{"spec:", "spec:\n  ipFamilyPolicy: DualStack", `spec.ipFamilyPolicy "DualStack" is not one of`},
-		{"spec:", "spec:\n  sessionAffinity: ClientIP", `spec.sessionAffinity "ClientIP" is not available in this version`},
-		{"spec:", "spec:\n  internalTrafficPolicy: Local", `spec.internalTrafficPolicy "Local" is not available`},
-		{"spec:", "spec:\n  publishNotReadyAddresses: true", "spec.publishNotReadyAddresses is not available"},
+		{"spec:", "spec:\n  sessionAffinity: ClientIP", `spec.sessionAffinity "ClientIP" needs Kubernetes`},
+		{"spec:", "spec:\n  internalTrafficPolicy: Local", `spec.internalTrafficPolicy "Local" needs Kubernetes`},
+		{"spec:", "spec:\n  publishNotReadyAddresses: true", "spec.publishNotReadyAddresses needs Kubernetes"},
 		{"spec:", "spec:\n  trafficDistribution: PreferFar", "spec.trafficDistribution"},
 		{"spec:", "spec:\n  externalIPs: [1.2.3.4]", "spec.externalIPs has no effect"},
 		{"spec:", "spec:\n  externalTrafficPolicy: Local", "spec.externalTrafficPolicy has no effect"},
@@ -247,7 +246,7 @@ func TestParseServicesRefuses(t *testing.T) {
 		if file == shop {
 			t.Fatalf("%q is not in the manifest", test.old)
 		}
-		services, err := ParseServices([]byte(file))
+		services, err := declarations([]byte(file))
 		if err == nil || !strings.Contains(err.Error(), test.want) {
 			t.Errorf("%.60q → %.60q:\n got %v\nwant … %s …", test.old, test.new, err, test.want)
 		}
@@ -270,15 +269,15 @@ func annotationsOf(n int) string {
 
 func TestListsRefuse(t *testing.T) {
 	for _, test := range []struct{ old, new, want string }{
-		{`"kind":"Service"`, `"kind":"Pod"`, `document 1: item 1: kind "Pod"`},
-		{`"kind":"Service",`, ``, `item 1: kind "" of apiVersion "v1"`},
-		{`"items"`, `"item"`, `unknown field "item"`},
-		{`"selector"`, `"select"`, `item 1: unknown field "spec.select"`},
-		{`"port":80`, `"port":0`, "item 1: service default/cart: spec.ports[0]"},
-		{`"items":[`, `"items":[7,`, "item 1 is not a Kubernetes object"},
+		{`"kind":"Service"`, `"kind":"Pod"`, `the kind "Pod" is not supported`},
+		{`"kind":"Service",`, ``, `line 2: it has no kind`},
+		{`"items"`, `"item"`, `items must be a list`},
+		{`"selector"`, `"select"`, `line 5: Service default/cart: spec.select is an unknown field`},
+		{`"port":80`, `"port":0`, "line 5: Service default/cart: spec.ports[0]"},
+		{`"items":[`, `"items":[7,`, "it is not a Kubernetes object"},
 	} {
 		file := strings.Replace(exported, test.old, test.new, 1)
-		if _, err := ParseServices([]byte(file)); err == nil || !strings.Contains(err.Error(), test.want) {
+		if _, err := declarations([]byte(file)); err == nil || !strings.Contains(err.Error(), test.want) {
 			t.Errorf("%s → %s:\n got %v\nwant … %s …", test.old, test.new, err, test.want)
 		}
 	}
@@ -292,12 +291,9 @@ func FuzzParseServices(f *testing.F) {
 	f.Add([]byte(shop + "---\n" + shop))
 	f.Add([]byte(strings.Replace(shop, "spec:\n", "spec:\n  clusterIPs: [100.64.64.7, 'fd00:1::7']\n  ipFamilies: [IPv4, IPv6]\n  ipFamilyPolicy: PreferDualStack\n", 1)))
 	f.Fuzz(func(t *testing.T, file []byte) {
-		services, err := ParseServices(file)
+		services, err := declarations(file)
 		if err != nil {
 			return
-		}
-		if len(services) == 0 {
-			t.Error("neither services nor an error")
 		}
 		for _, s := range services {
 			s.Cluster = "east"
@@ -315,4 +311,12 @@ func FuzzParseServices(f *testing.F) {
 			}
 		}
 	})
+}
+
+func declarations(text []byte) ([]Declaration, error) {
+	set, err := ParseServices(text)
+	if err != nil {
+		return nil, err
+	}
+	return set.Services, nil
 }

@@ -11,18 +11,19 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 
+	"causeway/internal/yamlfile"
 	"causeway/k8s/internal/fields"
 	"causeway/lb"
 )
 
 // This file reads a manifest's EndpointSlices and Endpoints. Without Kubernetes
-// they are stored with their Service, so one file must have both.
+// they are stored with their Service, so one command must apply both.
 
 // parseEndpoints converts legacy Endpoints to a slice per subset and IP family, as
 // Kubernetes' mirroring controller does.
 func parseEndpoints(document []byte) (all []discoveryv1.EndpointSlice, err error) {
 	var endpoints corev1.Endpoints
-	if err := strict(document, &endpoints); err != nil {
+	if err := yamlfile.Decode(document, &endpoints); err != nil {
 		return nil, err
 	}
 	for i, subset := range endpoints.Subsets {
@@ -53,16 +54,15 @@ func parseEndpoints(document []byte) (all []discoveryv1.EndpointSlice, err error
 }
 
 // attachSlice adds a slice to its Service.
-func attachSlice(services []Declaration, s *discoveryv1.EndpointSlice) error {
-	name := lb.Name{Namespace: cmp.Or(s.Namespace, defaultNamespace), Name: s.Labels[discoveryv1.LabelServiceName]}
+func attachSlice(services map[lb.Name]*lb.Service, s *discoveryv1.EndpointSlice) error {
+	name := lb.Name{Namespace: s.Namespace, Name: s.Labels[discoveryv1.LabelServiceName]}
 	if name.Name == "" {
 		return fmt.Errorf("the label %s is missing: set it to the Service's name", discoveryv1.LabelServiceName)
 	}
-	i := slices.IndexFunc(services, func(d Declaration) bool { return d.Name == name })
-	if i < 0 {
-		return fmt.Errorf("its Service %.130q is not in the file: apply a Service together with all of its endpoints", name)
+	service := services[name]
+	if service == nil {
+		return fmt.Errorf("its Service %.130q is not in the input: apply a Service together with all of its endpoints", name)
 	}
-	service := &services[i].Service
 	ports, err := manualPorts(service, s.Ports)
 	if err != nil {
 		return err

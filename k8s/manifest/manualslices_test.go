@@ -16,7 +16,7 @@ func TestParseManualSlices(t *testing.T) {
   subsets: [{addresses: [{ip: 192.0.2.7}], notReadyAddresses: [{ip: 192.0.2.8}], ports: [{name: sql, port: 5432}]}]}`
 	)
 	for _, endpoints := range []string{slice, legacy} {
-		got, err := ParseServices([]byte(endpoints + service))
+		got, err := declarations([]byte(endpoints + service))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -26,7 +26,7 @@ func TestParseManualSlices(t *testing.T) {
 		}
 	}
 	for _, c := range [][3]string{
-		{"name: 1db", "name: other", "is not in the file"},
+		{"name: 1db", "name: other", "is not in the input"},
 		{"kubernetes.io/service-name", "app", "is missing"},
 		{"name: sql", "name: http", `no TCP port named "http"`},
 		{"5432", "0", "port 0"},
@@ -36,7 +36,7 @@ func TestParseManualSlices(t *testing.T) {
 		{"7]", "7], nodeName: node1", "nodeName"},
 		{"7]}", "7]}, {addresses: [192.0.2.7]}", "listed twice"},
 	} {
-		_, err := ParseServices([]byte(strings.Replace(slice, c[0], c[1], 1) + service))
+		_, err := declarations([]byte(strings.Replace(slice, c[0], c[1], 1) + service))
 		if !strings.Contains(fmt.Sprint(err), c[2]) {
 			t.Errorf("with %s: got %v, want %q", c[1], err, c[2])
 		}

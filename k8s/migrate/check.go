@@ -12,6 +12,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/version"
 
+	"causeway/internal/yamlfile"
+	"causeway/k8s/manifestfile"
 	"causeway/k8s/migrate/internal/settings"
 	"causeway/k8s/precheck"
 	"causeway/lb/routing"
@@ -73,12 +75,12 @@ type check struct {
 }
 
 type object struct {
-	precheck.Item `json:"-"`
-	Metadata      metav1.ObjectMeta
-	Spec          json.RawMessage
-	// places and render are those of a [gitops.Object].
-	places func(path string) string
-	render string
+	manifestfile.Item `json:"-"`
+	Metadata          metav1.ObjectMeta
+	Spec              json.RawMessage
+	// These are those of a [gitops.Object].
+	places             func(path string) string
+	render, deployedBy string
 }
 
 // locate returns the place of a field.
@@ -143,7 +145,7 @@ func (c *check) decode(o *object, into any) bool {
 }
 
 func describeMalformed(err error) string {
-	return "it is malformed: " + precheck.DescribeJSONError(err)
+	return "it is malformed: " + yamlfile.Describe(err)
 }
 
 func (c *check) both(v precheck.Verdict, of subject, message string) {

@@ -1,6 +1,7 @@
 package migrate
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -8,6 +9,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"causeway/k8s/manifestfile"
 
 	"golang.org/x/text/encoding/unicode"
 	"sigs.k8s.io/yaml"
@@ -23,7 +26,7 @@ func must[T any](value T, err error) T {
 func fixture(name string) string { return string(must(os.ReadFile("testdata/" + name))) }
 
 func checkText(documents ...string) *Report {
-	return must(Files([]string{"-"}, strings.NewReader(strings.Join(documents, "\n---\n")), Options{}))
+	return must(Files(context.Background(), []string{"-"}, manifestfile.Options{Stdin: strings.NewReader(strings.Join(documents, "\n---\n"))}, Options{}))
 }
 
 func encoded(v any) string { return string(must(json.Marshal(v))) }
@@ -240,7 +243,7 @@ func TestValuesAsPeopleKeepThem(t *testing.T) {
 		dir := t.TempDir()
 		must(0, os.WriteFile(filepath.Join(dir, "a.yaml"), []byte(form), 0o600))
 		must(0, os.WriteFile(filepath.Join(dir, "redis.yaml"), []byte("{cluster: {name: cache}, replicas: 3}"), 0o600))
-		if r := must(Files([]string{dir}, nil, Options{})); !maps.Equal(r.Replace.Files, want) || r.Unknown != nil {
+		if r := must(Files(context.Background(), []string{dir}, manifestfile.Options{}, Options{})); !maps.Equal(r.Replace.Files, want) || r.Unknown != nil {
 			t.Errorf("%s: got %s", name, encoded(r))
 		}
 	}
@@ -314,6 +317,6 @@ func TestWeakerValuesSaySo(t *testing.T) {
 		expect(t, checkCase(values, "").Replace.Files[ReplaceValues], want)
 	}
 
-	r := must(Files([]string{"-"}, strings.NewReader(globalService), Options{AssumeDefaults: true}))
+	r := must(Files(context.Background(), []string{"-"}, manifestfile.Options{Stdin: strings.NewReader(globalService)}, Options{AssumeDefaults: true}))
 	expect(t, r.Alongside.Files[AlongsideValues], "encryption: inter-cluster")
 }

@@ -2,9 +2,10 @@ package migrate
 
 import (
 	"cmp"
-	"io"
+	"context"
 	"slices"
 
+	"causeway/k8s/manifestfile"
 	"causeway/k8s/migrate/internal/gitops"
 	"causeway/k8s/migrate/internal/settings"
 )
@@ -12,8 +13,10 @@ import (
 // Files checks the Helm values and manifests in files, directories, and stdin for the
 // path "-". Malformed input is in the report. If the files configure several
 // clusters, each has a report in [Report.Clusters].
-func Files(paths []string, stdin io.Reader, o Options) (*Report, error) {
-	found, err := gitops.Find(paths, stdin, gitops.Options{Set: o.Set, Variables: o.Variables, SkipOptional: o.AssumeDefaults})
+func Files(ctx context.Context, paths []string, from manifestfile.Options, o Options) (*Report, error) {
+	found, err := gitops.Find(ctx, paths, gitops.Options{
+		Stdin: from.Stdin, Progress: from.Progress, Set: o.Set, Variables: o.Variables, SkipOptional: o.AssumeDefaults,
+	})
 	if err != nil {
 		return nil, err
 	}

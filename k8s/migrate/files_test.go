@@ -1,6 +1,7 @@
 package migrate
 
 import (
+	"context"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -8,6 +9,7 @@ import (
 	"testing"
 
 	"causeway/internal/dev/testenv"
+	"causeway/k8s/manifestfile"
 )
 
 type files = map[string]string
@@ -174,7 +176,7 @@ var trees = map[string]struct {
 func checkTree(t *testing.T, all files) *Report {
 	t.Chdir(t.TempDir())
 	writeTree(".", all)
-	return must(Files([]string{"."}, nil, Options{}))
+	return must(Files(context.Background(), []string{"."}, manifestfile.Options{}, Options{}))
 }
 
 func TestTrees(t *testing.T) {
@@ -212,7 +214,7 @@ func TestKustomizeAppliesPatches(t *testing.T) {
 func TestPatchesWithoutKustomizeAreNamed(t *testing.T) {
 	t.Setenv("PATH", t.TempDir())
 	r := checkTree(t, overlays)
-	expect(t, verdicts(r)+encoded(r), "east: unknown unknown, west: unknown unknown", "neither kustomize nor kubectl")
+	expect(t, verdicts(r)+encoded(r), "east: unknown unknown, west: unknown unknown", "that needs kubectl")
 	expect(t, r.Clusters[0].Pipe+"; "+r.Clusters[1].Pipe, "kubectl kustomize overlays/east; flux build kustomization infra --path base")
 }
 
@@ -220,4 +222,53 @@ func TestPatchOfARenderedChartIsNamed(t *testing.T) {
 	r := checkTree(t, files{"kustomization.yaml": "{helmCharts: [{name: cilium, repo: 'https://charts.example'}], " +
 		"patches: [{target: {kind: ConfigMap}, patch: '[{op: add, path: /data/enable-ipsec, value: x}]'}]}"})
 	expect(t, verdicts(r)+" "+r.Pipe, undecided+" kubectl kustomize . --enable-helm")
+}
+
+func TestBuiltInTransformersNeedNoProgram(t *testing.T) {
+	const policy = "{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: a}, spec: {podSelector: {}}}"
+	with := func(kind string) files {
+		transformer := "{apiVersion: builtin, kind: " + kind + ", metadata: {name: a, namespace: blog}, unsetOnly: true}"
+		return files{
+			"cilium/values.yaml": plain, "blog/policy.yaml": policy,
+			"blog/kustomization.yaml": "{resources: [policy.yaml], transformers: [" + encoded(transformer) + "]}",
+		}
+	}
+
+	expect(t, verdicts(checkTree(t, with("NamespaceTransformer"))), "works works")
+	expect(t, verdicts(checkTree(t, with("PatchTransformer"))), undecided)
+}
+
+func TestPreflightIsNoInstallation(t *testing.T) {
+	const preflight = "{agent: false, operator: {enabled: false}, preflight: {enabled: true}}"
+
+	expect(t, verdicts(checkText(preflight)), undecided)
+	expect(t, verdicts(checkTree(t, files{"a.yaml": helmRelease("values: " + preflight)})), undecided)
+
+	r := checkTree(t, files{"cilium/values.yaml": netkit, "cilium-preflight/values.yaml": preflight})
+	if r.Clusters != nil {
+		t.Errorf("got two installations: %s", verdicts(r))
+	}
+	expect(t, verdicts(r), "blocked differs")
+}
+
+func TestDefaultValuesInADirectory(t *testing.T) {
+	values := plain + "\nhubble: {tls: {auto: {method: helm}}}\nnodeinit: {startup: {preScript: install}}\nserviceAccounts: {cilium: {name: cilium}}"
+	expect(t, verdicts(checkTree(t, files{"cilium/values.yaml": values})), "works works")
+}
+
+func TestObjectDeployedTwiceNamesBoth(t *testing.T) {
+	deploy := func(value string) string {
+		return fluxKustomization("path: ./apps/pool, postBuild: {substitute: {CIDR: " + value + "}}")
+	}
+	r := checkTree(t, files{
+		"cilium/values.yaml": plain, "flux/one.yaml": deploy("192.0.2.0/28"), "flux/two.yaml": deploy("192.0.2.16/28"),
+		"apps/pool/pool.yaml": "{apiVersion: cilium.io/v2, kind: CiliumLoadBalancerIPPool, metadata: {name: a}, spec: {blocks: [{cidr: '${CIDR}'}]}}",
+	})
+	expect(t, encoded(r), "by flux/one.yaml:1 and by flux/two.yaml:1")
+}
+
+func TestGatewayThatAsksCiliumForAnIP(t *testing.T) {
+	r := checkText(plain, "{apiVersion: gateway.networking.k8s.io/v1, kind: Gateway, metadata: {name: edge}, "+
+		"spec: {gatewayClassName: public, infrastructure: {annotations: {lbipam.cilium.io/ips: 192.0.2.70}}}}")
+	expect(t, encoded(r), "Gateway default/edge", "metallb.io/loadBalancerIPs: 192.0.2.70")
 }

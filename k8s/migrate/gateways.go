@@ -1,7 +1,6 @@
 package migrate
 
 import (
-	"bytes"
 	"cmp"
 	"encoding/json"
 	"slices"
@@ -11,6 +10,8 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 
 	"causeway/k8s/gatewaycheck"
+	"causeway/k8s/manifestfile"
+	"causeway/k8s/migrate/internal/metallb"
 	"causeway/lb/routing"
 )
 
@@ -44,7 +45,8 @@ func (c *check) generatedServices() (all []corev1.Service) {
 		if o.Kind == routing.KindGateway {
 			s.Annotations = labels.Merge(s.Annotations, spec.Infrastructure.Annotations)
 		}
-		if c.ownsClass("GatewayClass", spec.GatewayClassName) || (o.Kind == routing.KindIngress && c.servesIngress(o)) {
+		asksCilium := o.Kind == routing.KindGateway && metallb.RequestedIPs(s) != ""
+		if asksCilium || c.ownsClass("GatewayClass", spec.GatewayClassName) || (o.Kind == routing.KindIngress && c.servesIngress(o)) {
 			all = append(all, s)
 		}
 	}
@@ -84,23 +86,17 @@ func (c *check) servesIngress(o *object) bool {
 
 // checkIngresses runs "gateway check" on the objects that Cilium serves.
 func checkIngresses(c *check) {
-	var items []tree
+	var in manifestfile.Input
 	for _, o := range c.all(routing.KindIngress, routing.KindIngressClass, routing.KindEnvoyConfig,
 		routing.KindClusterwideEnvoyConfig, "ReferenceGrant") {
-		fields := o.fields()
-		fields["apiVersion"], fields["kind"] = o.APIVersion, o.Kind
 		if o.Kind != routing.KindIngress || c.servesIngress(o) {
-			items = append(items, fields)
+			in.Items = append(in.Items, o.Item)
 		}
 	}
-	if items == nil {
-		return
-	}
-	// Neither call can fail with input from memory.
-	text, _ := json.Marshal(items)
-	report, _ := gatewaycheck.Files([]string{"-"}, bytes.NewReader(text), c.options.Namespace)
+
+	report := gatewaycheck.Input(in, c.options.Namespace)
 	for _, problem := range report.Errors {
-		c.fail(subject{}, strings.TrimPrefix(problem, "stdin:1: ")+`. "clustermesh gateway check" names the file`)
+		c.fail(subject{}, problem)
 	}
 	for _, o := range report.Objects {
 		c.needsGateway = c.needsGateway || o.Verdict != gatewaycheck.Ignored

@@ -1,13 +1,16 @@
 package migrate
 
 import (
+	"context"
 	"reflect"
 	"strings"
 	"testing"
+
+	"causeway/k8s/manifestfile"
 )
 
 func TestHandoverInput(t *testing.T) {
-	r, err := Files([]string{"-"}, strings.NewReader(`
+	r, err := Files(context.Background(), []string{"-"}, manifestfile.Options{Stdin: strings.NewReader(`
 cluster: {name: east, id: 3}
 clustermesh: {useAPIServer: true, defaultGlobalNamespace: false}
 ipam: {operator: {clusterPoolIPv4PodCIDRList: [10.1.0.0/16, 10.3.0.0/16]}}
@@ -29,7 +32,7 @@ apiVersion: cilium.io/v2
 kind: CiliumEnvoyConfig
 metadata: {name: local, namespace: shop}
 spec: {backendServices: [{name: web, namespace: other}]}
-`), Options{})
+`)}, Options{})
 	if err != nil {
 		t.Fatal(err)
 	}

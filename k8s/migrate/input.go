@@ -13,10 +13,10 @@ import (
 
 	"causeway/internal/cilium"
 	"causeway/internal/kinds"
+	"causeway/k8s/manifestfile"
 	"causeway/k8s/migrate/internal/gitops"
 	"causeway/k8s/migrate/internal/metallb"
 	"causeway/k8s/objects"
-	"causeway/k8s/precheck"
 )
 
 const (
@@ -52,7 +52,7 @@ var stateKinds = []string{"CiliumNode", "CiliumEndpoint", "CiliumEndpointSlice",
 
 // Reader is the part of [objects.Reader] that a check uses.
 type Reader interface {
-	Find(ctx context.Context, q objects.Query) ([]precheck.Item, error)
+	Find(ctx context.Context, q objects.Query) ([]manifestfile.Item, error)
 }
 
 // Cluster checks a cluster. Kinds that the user may not list are errors in the report.
@@ -106,7 +106,7 @@ func (c *check) findConfig(ctx context.Context, r Reader) (string, error) {
 	return "", fmt.Errorf("%w: name Cilium's namespace with --namespace, or check files with -f", err)
 }
 
-func (c *check) add(items []precheck.Item) {
+func (c *check) add(items []manifestfile.Item) {
 	for _, it := range items {
 		c.addObject(gitops.Object{Item: it})
 	}
@@ -114,7 +114,7 @@ func (c *check) add(items []precheck.Item) {
 
 // addObject keeps an object if a rule reads it.
 func (c *check) addObject(in gitops.Object) {
-	o := &object{Item: in.Item, places: in.Locate, render: in.Render}
+	o := &object{Item: in.Item, places: in.Locate, render: in.Render, deployedBy: in.DeployedBy}
 	group, _, _ := strings.Cut(strings.TrimPrefix(o.APIVersion, "v1"), "/")
 	listed := listedKinds()
 	i := slices.IndexFunc(listed, func(k kinds.Kind) bool { return k.Name == o.Kind && (k.Group == group || group == "") })
@@ -122,7 +122,7 @@ func (c *check) addObject(in gitops.Object) {
 	var head struct{ Metadata struct{ Name string } }
 	_ = json.Unmarshal(o.JSON, &head) // A malformed object is reported below, if it matters.
 	name := head.Metadata.Name
-	wanted := i >= 0 || precheck.PodOf(o.Item) != nil || (o.Kind == "Secret" && slices.Contains(peerSecrets, name)) ||
+	wanted := i >= 0 || o.Pod() != nil || (o.Kind == "Secret" && slices.Contains(peerSecrets, name)) ||
 		(o.Kind == "ConfigMap" && (name == cilium.ConfigName || name == masqueradeConfig))
 
 	switch {
@@ -155,6 +155,9 @@ func (c *check) addObject(in gitops.Object) {
 	case bytes.Equal(earlier.JSON, o.JSON):
 	case judgedAlone(o):
 		c.variants = append(c.variants, o)
+	case earlier.Source == o.Source && earlier.deployedBy != o.deployedBy:
+		c.fail(o.subject(), "it is deployed in two versions, by "+cmp.Or(earlier.deployedBy, "itself")+" and by "+
+			cmp.Or(o.deployedBy, "itself")+". Check one cluster at a time")
 	default:
 		c.fail(o.subject(), "it is also in "+earlier.Source+". Check one cluster at a time, after applying patches")
 	}
@@ -163,6 +166,6 @@ func (c *check) addObject(in gitops.Object) {
 // judgedAlone reports whether an object's findings depend on no other version of it,
 // so that all versions can be checked.
 func judgedAlone(o *object) bool {
-	isWorkload := precheck.PodOf(o.Item) != nil && o.Metadata.Name != "cilium"
+	isWorkload := o.Pod() != nil && o.Metadata.Name != "cilium"
 	return isWorkload || strings.HasSuffix(o.Kind, "NetworkPolicy") || slices.Contains([]string{"Service", "Namespace", "Gateway"}, o.Kind)
 }

@@ -7,8 +7,6 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/version"
-
-	"causeway/k8s/precheck"
 )
 
 func checkNodes(c *check) {
@@ -97,7 +95,7 @@ func (c *check) annotated(keys ...string) []*object {
 		pod := object{Metadata: o.Metadata}
 		if o.Kind != "Pod" {
 			pod = object{}
-			_ = json.Unmarshal(precheck.PodOf(o.Item), &pod) // Other kinds have no pod.
+			_ = json.Unmarshal(o.Pod(), &pod) // Other kinds have no pod.
 		}
 		return !slices.ContainsFunc(keys, func(key string) bool {
 			return pod.Metadata.Annotations[key] != "" && pod.Metadata.Annotations[key] != "false"

@@ -1,6 +1,7 @@
 package migrate
 
 import (
+	"context"
 	"encoding/base64"
 	"flag"
 	"fmt"
@@ -9,6 +10,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"causeway/k8s/manifestfile"
 
 	"pgregory.net/rapid"
 	"sigs.k8s.io/yaml"
@@ -175,7 +178,7 @@ func TestSplittingKeepsTheVerdict(t *testing.T) {
 			}
 		}
 
-		r := must(Files([]string{dir}, nil, Options{}))
+		r := must(Files(context.Background(), []string{dir}, manifestfile.Options{}, Options{}))
 		if got := result(r); got != want && (missing == "" || got != undecided) {
 			t.Fatalf("the files %s give\n%s\n%q\nand the merged values\n%s", encoded(all), got, r.Errors, want)
 		}

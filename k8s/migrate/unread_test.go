@@ -1,8 +1,11 @@
 package migrate
 
 import (
+	"context"
 	"os"
 	"testing"
+
+	"causeway/k8s/manifestfile"
 )
 
 func nodeConfig(namespace, defaults string) string {
@@ -75,10 +78,10 @@ func TestNamedValuesAreNotReadInPart(t *testing.T) {
 	t.Chdir(t.TempDir())
 	writeTree(".", files{"levels.yaml": netkit + "\ncilium: {" + plain + "}", "documents.yaml": netkit + "\n---\nbpf: {datapathMode: veth}"})
 	for _, name := range []string{"levels.yaml", "documents.yaml"} {
-		expect(t, name+": "+verdicts(must(Files([]string{name}, nil, Options{}))), undecided)
+		expect(t, name+": "+verdicts(must(Files(context.Background(), []string{name}, manifestfile.Options{}, Options{}))), undecided)
 	}
 
-	if _, err := Files([]string{"."}, nil, Options{Set: []string{"cilium.encryption.enabled=true"}}); err == nil {
+	if _, err := Files(context.Background(), []string{"."}, manifestfile.Options{}, Options{Set: []string{"cilium.encryption.enabled=true"}}); err == nil {
 		t.Error("--set accepts an umbrella chart's key, which has no effect")
 	}
 }
@@ -91,10 +94,10 @@ func TestLinksAreFollowed(t *testing.T) {
 	}) {
 		must(0, os.Symlink(target, link))
 	}
-	expect(t, verdicts(must(Files([]string{"my repo"}, nil, Options{}))), "blocked differs")
+	expect(t, verdicts(must(Files(context.Background(), []string{"my repo"}, manifestfile.Options{}, Options{}))), "blocked differs")
 
 	must(0, os.Symlink("gone", "my repo/a.yaml"))
-	r := must(Files([]string{"my repo"}, nil, Options{}))
+	r := must(Files(context.Background(), []string{"my repo"}, manifestfile.Options{}, Options{}))
 	expect(t, verdicts(r)+encoded(r), undecided, "my repo/a.yaml: it links")
 }
 

@@ -12,7 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"causeway/internal/kinds"
-	"causeway/k8s/precheck"
+	"causeway/k8s/manifestfile"
 )
 
 // Query selects objects of any kind. Empty fields select all.
@@ -25,7 +25,7 @@ type Query struct {
 
 // Find returns objects in the form that they have in files. A kind whose CRD is not
 // installed has none.
-func (r *Reader) Find(ctx context.Context, q Query) ([]precheck.Item, error) {
+func (r *Reader) Find(ctx context.Context, q Query) ([]manifestfile.Item, error) {
 	for _, version := range q.Kind.Versions {
 		root := path.Join("/apis", q.Kind.Group, version)
 		if q.Kind.Group == "" {
@@ -45,7 +45,7 @@ func (r *Reader) Find(ctx context.Context, q Query) ([]precheck.Item, error) {
 	return nil, nil
 }
 
-func (r *Reader) findIn(ctx context.Context, root, apiVersion string, q Query) (all []precheck.Item, err error) {
+func (r *Reader) findIn(ctx context.Context, root, apiVersion string, q Query) (all []manifestfile.Item, err error) {
 	accept := runtime.ContentTypeJSON
 	if q.MetadataOnly {
 		accept += ";as=PartialObjectMetadataList;g=meta.k8s.io;v=v1," + accept
@@ -71,7 +71,7 @@ func (r *Reader) findIn(ctx context.Context, root, apiVersion string, q Query) (
 		for _, fields := range page.Items {
 			fields["apiVersion"], fields["kind"] = fmt.Appendf(nil, "%q", apiVersion), fmt.Appendf(nil, "%q", q.Kind.Name)
 			text, _ := json.Marshal(fields) // It was decoded from JSON.
-			all = append(all, precheck.Item{APIVersion: apiVersion, Kind: q.Kind.Name, JSON: text})
+			all = append(all, manifestfile.Item{APIVersion: apiVersion, Kind: q.Kind.Name, JSON: text})
 		}
 		next = page.Metadata.Continue
 		if next == "" {

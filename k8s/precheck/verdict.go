@@ -1,5 +1,5 @@
 // Package precheck has what "gateway check" and "migrate check" share: their
-// verdicts, and the reading of manifests as people save them. It interprets no kind.
+// verdicts, and the printing of manifests.
 package precheck
 
 import "slices"

@@ -60,7 +60,7 @@ func podLabels(pod *corev1.Pod, used map[string]bool) (identity.Labels, error) {
 func unusedPorts(pod *corev1.Pod, used map[string]bool) (keys []string) {
 	for _, c := range slices.Concat(pod.Spec.Containers, pod.Spec.InitContainers) {
 		for _, p := range c.Ports {
-			if key := policy.PortLabels + p.Name; !used[key] {
+			if key := identity.PortLabels + p.Name; !used[key] {
 				keys = append(keys, key)
 			}
 		}

@@ -228,12 +228,12 @@ func TestCrowdedPodKeepsWhatPoliciesUse(t *testing.T) {
 		pod.Labels[fmt.Sprintf("label-%02d", i)] = "x"
 	}
 
-	got, err := podLabels(pod, map[string]bool{"label-62": true, policy.PortLabels + "api": true})
+	got, err := podLabels(pod, map[string]bool{"label-62": true, identity.PortLabels + "api": true})
 	if err != nil {
 		t.Fatal(err)
 	}
 	for key, want := range map[string]string{
-		policy.ServiceAccountLabel: "teller", policy.PortLabels + "api": "TCP-80", "label-62": "x", "label-58": "x",
+		policy.ServiceAccountLabel: "teller", identity.PortLabels + "api": "TCP-80", "label-62": "x", "label-58": "x",
 		policy.OmittedLabel: policy.ListOmitted([]string{"label-59", "label-60", "label-61"}),
 	} {
 		if got[key] != want {

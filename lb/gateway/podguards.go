@@ -27,6 +27,7 @@ var podGuardsOf = newView(func(s *corev1.Service) (guards []routing.PodGuard) {
 		g := routing.PodGuard{ServicePort: port.ref, Selector: s.Spec.Selector, Protocol: port.protocol}
 		if p.TargetPort.Type == intstr.String {
 			g.TargetName = p.TargetPort.StrVal
+			g.Target = uint16(p.TargetPort.IntVal) // It is 0 on Kubernetes.
 		} else {
 			g.Target = uint16(cmp.Or(p.TargetPort.IntVal, p.Port))
 		}

@@ -17,7 +17,7 @@ type PodGuard struct {
 	// Selector is the Service's. If it is empty, no pod can be guarded.
 	Selector map[string]string `json:"selector,omitempty"`
 	Protocol l4.Protocol       `json:"protocol"`
-	// Target is the pods' port, unless that has the name TargetName.
+	// Target is the number of the pods' port, and TargetName its name. Either may be unset.
 	Target     uint16 `json:"target,omitempty"`
 	TargetName string `json:"targetName,omitempty"`
 	// Direct holds the items of the RoutePolicies' directClients.

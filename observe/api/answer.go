@@ -10,6 +10,9 @@ import (
 // MaxBody is the maximum size of a request body, in bytes.
 const MaxBody = 4 << 20
 
+// MaxBackup is the maximum size of a backup to restore, in bytes.
+const MaxBackup = 256 << 20
+
 // Decode decodes a JSON request body, rejecting unknown fields.
 func Decode(r *http.Request, into any) error {
 	decoder := json.NewDecoder(io.LimitReader(r.Body, MaxBody))

@@ -40,7 +40,7 @@ const (
 	PathCNI        = "/v1/cni"
 	PathIdentities = "/v1/identities"
 	PathAddresses  = "/v1/addresses"
-	// PathServices: GET takes name, as in Client.ForService; POST Kubernetes manifests as YAML; DELETE …/NAMESPACE/NAME;
+	// PathServices: GET takes name, as in Client.ForService; POST or DELETE manifests; DELETE …/NAMESPACE/NAME;
 	// POST …/NAMESPACE/NAME/try
 	PathServices = "/v1/services"
 	PathBPFLB    = "/v1/bpf/lb"
@@ -225,11 +225,21 @@ type Backend struct {
 
 // ServiceResult is the outcome for one manifest.
 type ServiceResult struct {
-	Service    lb.Name  `json:"service"`
+	Service lb.Name `json:"service"`
+	// Export is set if the result is that of the Service's ServiceExport.
+	Export     bool     `json:"export,omitempty"`
 	Action     string   `json:"action"` // created, configured, unchanged, deleted
 	ClusterIPs []string `json:"clusterIPs,omitempty"`
 	// Mistakes are those in its annotations, which were applied nevertheless.
 	Mistakes []lb.Mistake `json:"mistakes,omitempty"`
+}
+
+// Kind returns the kind of the result's object.
+func (r ServiceResult) Kind() string {
+	if r.Export {
+		return "ServiceExport"
+	}
+	return "Service"
 }
 
 // Store is the state of the connection to the local cluster's or a peer's etcd.

@@ -49,6 +49,8 @@ type Client struct {
 	wholeCluster bool
 	// service is the argument of ForService.
 	service string
+	// dryRun is PathDryRun after DryRun.
+	dryRun string
 
 	http *http.Client
 	// slowHTTP is like http without responseHeaderTimeout, for requests that wait for
@@ -251,7 +253,14 @@ func (c *Client) DeleteSandbox(ctx context.Context, namespace, name, sandbox str
 // node's cluster. Either all are declared or, with an *Error, none.
 func (c *Client) ApplyServices(ctx context.Context, manifests []byte) ([]ServiceResult, error) {
 	var results []ServiceResult
-	err := c.do(ctx, http.MethodPost, PathServices, "application/yaml", manifests, &results)
+	err := c.do(ctx, http.MethodPost, PathServices+c.dryRun, "application/yaml", manifests, &results)
+	return results, err
+}
+
+// DeleteServices removes the Services and ServiceExports of manifests, unless one is missing.
+func (c *Client) DeleteServices(ctx context.Context, manifests []byte) ([]ServiceResult, error) {
+	var results []ServiceResult
+	err := c.do(ctx, http.MethodDelete, PathServices+c.dryRun, "application/yaml", manifests, &results)
 	return results, err
 }
 

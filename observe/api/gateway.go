@@ -226,7 +226,7 @@ func (c *Client) ExplainGateway(ctx context.Context, q GatewayQuestion) (answers
 func (c *Client) ApplyGatewayObjects(
 	ctx context.Context, manifests []byte, namespace string,
 ) (results []GatewayObject, err error) {
-	err = c.do(ctx, http.MethodPost, PathGatewayObjects+"?namespace="+url.QueryEscape(namespace), "application/yaml",
+	err = c.do(ctx, http.MethodPost, PathGatewayObjects+c.dryRun+"?namespace="+url.QueryEscape(namespace), "application/yaml",
 		manifests, &results)
 	return results, err
 }
@@ -235,7 +235,7 @@ func (c *Client) ApplyGatewayObjects(
 func (c *Client) DeleteGatewayObjects(
 	ctx context.Context, manifests []byte, namespace string,
 ) (results []GatewayObject, err error) {
-	err = c.do(ctx, http.MethodDelete, PathGatewayObjects+"?namespace="+url.QueryEscape(namespace), "application/yaml",
+	err = c.do(ctx, http.MethodDelete, PathGatewayObjects+c.dryRun+"?namespace="+url.QueryEscape(namespace), "application/yaml",
 		manifests, &results)
 	return results, err
 }

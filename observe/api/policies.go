@@ -191,13 +191,13 @@ func (c *Client) sendPolicies(ctx context.Context, method, path string, f Policy
 
 // ApplyPolicies applies the policies in f. If any is rejected, none is applied.
 func (c *Client) ApplyPolicies(ctx context.Context, f PolicyFile) (results []PolicyResult, err error) {
-	err = c.sendPolicies(ctx, http.MethodPost, PathPolicies, f, &results)
+	err = c.sendPolicies(ctx, http.MethodPost, PathPolicies+c.dryRun, f, &results)
 	return results, err
 }
 
 // DeletePolicies deletes the policies in f.
 func (c *Client) DeletePolicies(ctx context.Context, f PolicyFile) (results []PolicyResult, err error) {
-	err = c.sendPolicies(ctx, http.MethodDelete, PathPolicies, f, &results)
+	err = c.sendPolicies(ctx, http.MethodDelete, PathPolicies+c.dryRun, f, &results)
 	return results, err
 }
 

@@ -190,7 +190,9 @@ func (m *mesh) serviceCluster(d lb.Service, backends []api.Backend) serviceClust
 	}
 	for _, p := range d.Ports {
 		text := strings.TrimSpace(p.Name + " " + portOf(string(p.Protocol), p.Port))
-		if p.TargetPort != 0 {
+		if p.TargetName != "" {
+			text += " → " + p.TargetName
+		} else if p.TargetPort != 0 {
 			text += fmt.Sprint(" → ", p.TargetPort)
 		}
 		ports = append(ports, text)

@@ -91,10 +91,10 @@ func TestCiliumRuleFields(t *testing.T) {
 		"toPorts: [{ports: [{port: '80', protocol: ANY}]}]":                                        "anybody 80/TCP 80/UDP 80/SCTP",
 		"toPorts: [{ports: [{port: 80, endPort: 90, protocol: udp}, {port: web, protocol: TCP}]}]": "anybody 80-90/UDP web/TCP",
 		"icmps: [{}, {fields: [{type: 8}, {type: RouterRenumbering, family: IPv6}]}]":              "anybody 8/ICMP 138/ICMPV6",
-		port + "serverNames: [a.example]}]":                                                        "anybody 80/TCP TLS to [a.example]",
-		port + "rules: {dns: [{matchName: a}, {matchPattern: '*'}]}}]":                             "anybody 80/TCP 80/UDP DNS queries for [a *]",
-		port + "rules: {http: [{method: GET, host: a, path: /b}]}}]":                               "anybody 80/TCP HTTP requests like [{GET a /b}]",
-		port + "rules: {http: [{headers: ['A: b'], headerMatches: [{name: C, value: d}]}]}}]":      "anybody 80/TCP HTTP requests like [{with c with a}]",
+		port + "serverNames: [a.example]}]":                                                        "anybody 80/TCP TLS to a.example",
+		port + "rules: {dns: [{matchName: a}, {matchPattern: '*'}]}}]":                             "anybody 80/TCP 80/UDP DNS queries for a or *",
+		port + "rules: {http: [{method: GET, host: a, path: /b}]}}]":                               "anybody 80/TCP HTTP requests like GET a /b",
+		port + "rules: {http: [{headers: ['A: b'], headerMatches: [{name: C, value: d}]}]}}]":      "anybody 80/TCP HTTP requests like with c with a",
 	} {
 		wantRules(t, cnp, all+"description: a, labels: [{key: b}], log: {value: c}, egress: [{"+field+"}]", "allow egress "+want)
 	}

@@ -93,7 +93,7 @@ func TestKubernetesInstall(t *testing.T) {
 	if out := operator.must("connect", "--context", "east", "--to", "west"); !strings.Contains(out, "connected") {
 		t.Errorf("connect says %q", out)
 	}
-	operator.must("drain", "--undo", "--context", "east") // Unlike connect, it goes to an agent.
+	operator.must("drain", "--undo", "--cluster", "east", "--context", "east") // Unlike connect, it goes to an agent.
 	m := k.mesh("installed", 2, podDrain)
 	all := slices.Concat(m.pods("east"), m.pods("west"))
 	m.waitAnswers("east", all...)
@@ -134,7 +134,7 @@ func TestKubernetesInstall(t *testing.T) {
 		if _, err := reader.clustermesh("observe", "--context", "east"); err == nil || !strings.Contains(err.Error(), "create pods/exec") {
 			t.Errorf("observe as a reader: %v", err)
 		}
-		if _, err := reader.clustermesh("drain", "--context", "east"); err == nil || !strings.Contains(err.Error(), "causeway-operator") {
+		if _, err := reader.clustermesh("drain", "--cluster", "east", "--context", "east"); err == nil || !strings.Contains(err.Error(), "causeway-operator") {
 			t.Errorf("to change something: %v", err)
 		}
 	})

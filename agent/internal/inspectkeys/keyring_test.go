@@ -5,7 +5,6 @@ import (
 	"crypto/ecdsa"
 	"crypto/x509"
 	"errors"
-	"fmt"
 	"log/slog"
 	"strings"
 	"sync/atomic"
@@ -14,6 +13,7 @@ import (
 	"time"
 
 	"causeway/internal/dev/testenv/bubble"
+	"causeway/k8s/manifest"
 	"causeway/kvstore/fake"
 	"causeway/policy"
 	"causeway/policy/inspection"
@@ -45,10 +45,10 @@ func (o *outage) Keys(ctx context.Context, r inspection.Request) (inspection.Res
 }
 
 func (o *outage) apply(t *testing.T, value string) {
-	objects, _, err := Split([]byte("{apiVersion: v1, kind: Secret, metadata: {name: token}, stringData: {a: "+value+
-		"}}"), "shop")
+	text := "{apiVersion: v1, kind: Secret, metadata: {name: token}, stringData: {a: " + value + "}}"
+	set, err := manifest.ParseRequest(strings.NewReader(text), manifest.Options{Parts: manifest.Policies, Namespace: "shop"})
 	if err == nil {
-		_, err = o.Apply(t.Context(), objects)
+		_, err = o.Apply(t.Context(), set.Keys, false)
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -138,21 +138,4 @@ func TestKeeper(t *testing.T) {
 			}
 		}
 	})
-}
-
-func TestSplitRejects(t *testing.T) {
-	const secret = "{apiVersion: v1, kind: Secret, metadata: {name: a}, "
-	for text, want := range map[string]string{
-		secret + "data: {a: s3cret!}}":             "base64",
-		secret + "stringdta: {a: s3cret}}":         "want only",
-		secret + "}\n---\n" + secret + "}":         "twice",
-		strings.Replace(secret+"}", "v1", "v2", 1): "want apiVersion v1",
-		"{apiVersion: v1, kind: Secret, metadata: {name: causeway-inspection-root, namespace: causeway}}": "reserved",
-		"{apiVersion: gateway.networking.k8s.io/v1, kind: ReferenceGrant, metadata: {name: a}, spec: {}}": "required",
-	} {
-		_, _, err := Split([]byte(text), "")
-		if got := fmt.Sprint(err); !strings.Contains(got, want) || strings.Contains(got, "s3cret") {
-			t.Errorf("%s: got %s, want %s", text, got, want)
-		}
-	}
 }

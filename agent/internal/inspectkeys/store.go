@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"causeway/k8s/manifest"
 	"causeway/kvstore"
 	"causeway/observe/api"
 	"causeway/policy"
@@ -27,9 +28,6 @@ type Store struct {
 	Rules func() []*policy.Inspection
 }
 
-// root can be deleted like a Secret, but not applied or referred to.
-var root = policy.Ref{Kind: kindSecret, Namespace: "causeway", Name: inspection.RootName}
-
 // Keys implements inspection.Source.
 func (s *Store) Keys(ctx context.Context, request inspection.Request) (inspection.Response, error) {
 	return inspection.Provide(ctx, s, s.Node, s.Rules(), request, time.Now())
@@ -44,8 +42,8 @@ func (s *Store) Watch(ctx context.Context, changed func()) {
 
 // Secret implements inspection.Objects.
 func (s *Store) Secret(ctx context.Context, namespace, name string) (map[string][]byte, error) {
-	ref := policy.Ref{Kind: kindSecret, Namespace: namespace, Name: name}
-	if ref == root {
+	ref := policy.Ref{Kind: manifest.KindSecret, Namespace: namespace, Name: name}
+	if ref == manifest.InspectionRoot {
 		return nil, inspection.Rejection("policies cannot use the inspection root")
 	}
 	return s.items(ctx, ref)
@@ -65,7 +63,7 @@ func (s *Store) items(ctx context.Context, ref policy.Ref) (items map[string][]b
 
 // Grants implements inspection.Objects.
 func (s *Store) Grants(ctx context.Context, namespace string) (all []inspection.Grant, err error) {
-	entries, err := s.Etcd.List(ctx, Prefix+kindGrant+"/"+namespace+"/")
+	entries, err := s.Etcd.List(ctx, Prefix+manifest.KindGrant+"/"+namespace+"/")
 	for _, entry := range entries {
 		var g inspection.Grant
 		if json.Unmarshal(entry.Value, &g) == nil {
@@ -77,10 +75,10 @@ func (s *Store) Grants(ctx context.Context, namespace string) (all []inspection.
 
 // Root implements inspection.Objects.
 func (s *Store) Root(ctx context.Context) (*inspection.Root, error) {
-	items, err := s.items(ctx, root)
+	items, err := s.items(ctx, manifest.InspectionRoot)
 	if errors.Is(err, inspection.ErrNotFound) {
 		if err = s.createRoot(ctx); err == nil {
-			items, err = s.items(ctx, root)
+			items, err = s.items(ctx, manifest.InspectionRoot)
 		}
 	}
 	if err != nil {
@@ -98,7 +96,7 @@ func (s *Store) createRoot(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	name := Prefix + root.Path()
+	name := Prefix + manifest.InspectionRoot.Path()
 	err = s.Etcd.Txn(ctx, []kvstore.Condition{{Key: name}}, []kvstore.Op{{Kind: kvstore.OpPut, Key: name, Value: value}})
 	if errors.Is(err, kvstore.ErrConflict) {
 		return nil // Another node was first.
@@ -106,8 +104,10 @@ func (s *Store) createRoot(ctx context.Context) error {
 	return err
 }
 
-// Apply stores objects.
-func (s *Store) Apply(ctx context.Context, objects []Object) (results []api.PolicyResult, err error) {
+// Apply stores objects, or with dryRun only compares them.
+func (s *Store) Apply(
+	ctx context.Context, objects []manifest.Key, dryRun bool,
+) (results []api.PolicyResult, err error) {
 	for _, o := range objects {
 		action := "configured"
 		switch entry, err := s.Etcd.Get(ctx, Prefix+o.Path()); {
@@ -115,11 +115,11 @@ func (s *Store) Apply(ctx context.Context, objects []Object) (results []api.Poli
 			action = "created"
 		case err != nil:
 			return nil, err
-		case bytes.Equal(entry.Value, o.value):
+		case bytes.Equal(entry.Value, o.Value):
 			action = "unchanged"
 		}
-		if action != "unchanged" {
-			if err := s.Etcd.Put(ctx, Prefix+o.Path(), o.value); err != nil {
+		if action != "unchanged" && !dryRun {
+			if err := s.Etcd.Put(ctx, Prefix+o.Path(), o.Value); err != nil {
 				return nil, fmt.Errorf("storing %s: %w", o.Ref, err)
 			}
 		}
@@ -130,7 +130,7 @@ func (s *Store) Apply(ctx context.Context, objects []Object) (results []api.Poli
 }
 
 // Find fails unless all objects exist.
-func (s *Store) Find(ctx context.Context, objects []Object) error {
+func (s *Store) Find(ctx context.Context, objects []manifest.Key) error {
 	for _, o := range objects {
 		if _, err := s.Etcd.Get(ctx, Prefix+o.Path()); errors.Is(err, kvstore.ErrNotFound) {
 			return api.Missing("%s not found", o.Ref)
@@ -142,7 +142,7 @@ func (s *Store) Find(ctx context.Context, objects []Object) error {
 }
 
 // Delete removes objects.
-func (s *Store) Delete(ctx context.Context, objects []Object) (results []api.PolicyResult, err error) {
+func (s *Store) Delete(ctx context.Context, objects []manifest.Key) (results []api.PolicyResult, err error) {
 	for _, o := range objects {
 		if err := s.Etcd.Delete(ctx, Prefix+o.Path()); err != nil {
 			return nil, fmt.Errorf("deleting %s: %w", o.Ref, err)
@@ -155,18 +155,18 @@ func (s *Store) Delete(ctx context.Context, objects []Object) (results []api.Pol
 
 // Named returns the object that KIND/[NAMESPACE/]NAME stands for, if the kind is
 // one that a Store holds.
-func Named(name string) (_ Object, ok bool) {
+func Named(name string) (_ manifest.Key, ok bool) {
 	kind, rest, _ := strings.Cut(name, "/")
 	namespace, name, qualified := strings.Cut(rest, "/")
 	if !qualified {
 		namespace = "default"
 		name = rest
 	}
-	for _, known := range []string{kindSecret, kindGrant} {
+	for _, known := range []string{manifest.KindSecret, manifest.KindGrant} {
 		// In "secret/a", the first part is a policy's namespace.
 		if kind == known || (qualified && strings.EqualFold(kind, known)) {
-			return Object{Kind: known, Namespace: namespace, Name: name}, true
+			return manifest.Key{Kind: known, Namespace: namespace, Name: name}, true
 		}
 	}
-	return Object{}, false
+	return manifest.Key{}, false
 }

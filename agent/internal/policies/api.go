@@ -1,9 +1,7 @@
 package policies
 
 import (
-	"cmp"
 	"context"
-	"io"
 	"net/http"
 	"slices"
 	"strings"
@@ -24,7 +22,9 @@ func (p *Policies) Handle(mux *http.ServeMux) {
 		"GET " + api.PathPolicyRules:                     p.getRules,
 		"GET " + api.PathPolicyCA:                        p.getCABundle,
 		"POST " + api.PathPolicies:                       p.postPolicies,
+		"POST " + api.PathPolicies + api.PathDryRun:      p.postPolicies,
 		"DELETE " + api.PathPolicies:                     p.deletePolicies,
+		"DELETE " + api.PathPolicies + api.PathDryRun:    p.deletePolicies,
 		"POST " + api.PathPolicyExplain:                  p.postExplain,
 		"POST " + api.PathPolicyTry:                      p.postTry,
 		"PUT " + api.PathPolicyConsent + "/{cluster}":    p.setConsent,
@@ -39,37 +39,39 @@ func (p *Policies) Handle(mux *http.ServeMux) {
 
 var errKubernetes = api.Conflict("this cluster's policies come from Kubernetes: use kubectl")
 
-// readFile returns a file's documents, and its Secrets and ReferenceGrants.
-func (p *Policies) readFile(r *http.Request) (documents []policy.Document, keys []inspectkeys.Object, _ error) {
-	data, err := io.ReadAll(io.LimitReader(r.Body, api.MaxBody+1))
-	if err != nil || len(data) > api.MaxBody {
-		return nil, nil, api.Invalid("the file exceeds %d bytes or was truncated", api.MaxBody)
-	}
-	namespace := r.URL.Query().Get("namespace")
-	keys, data, err = inspectkeys.Split(data, namespace)
-	if err == nil && (keys == nil || data != nil) {
-		documents, err = manifest.ParsePolicies(p.cfg.Node.Cluster, namespace, data)
-	}
+func (p *Policies) readFile(r *http.Request) (*manifest.Set, error) {
+	set, err := manifest.ParseRequest(r.Body, manifest.Options{
+		Parts: manifest.Policies, Cluster: p.cfg.Node.Cluster, Namespace: r.URL.Query().Get("namespace"),
+	})
 	if err != nil {
-		return nil, nil, api.Invalid("%w", err)
+		return nil, api.Invalid("%w", err)
 	}
-	return documents, keys, nil
+	return set, nil
 }
 
 func (p *Policies) postPolicies(r *http.Request) (any, error) {
 	if p.cfg.Kubernetes != nil {
 		return nil, errKubernetes
 	}
-	documents, keys, err := p.readFile(r)
-	if err = cmp.Or(err, checkSizes(documents)); err != nil {
-		return nil, err
-	}
-	// Secrets come first, so that no policy is enforced without them.
-	stored, err := p.cfg.Secrets.Apply(r.Context(), keys)
+	set, err := p.readFile(r)
 	if err != nil {
 		return nil, err
 	}
-	results, err := p.declared.apply(r.Context(), documents...)
+	if err := checkSizes(set.Policies); err != nil {
+		return nil, err
+	}
+
+	// Secrets come first, so that no policy is enforced without them.
+	stored, err := p.cfg.Secrets.Apply(r.Context(), set.Keys, api.IsDryRun(r))
+	if err != nil {
+		return nil, err
+	}
+
+	apply := p.declared.apply
+	if api.IsDryRun(r) {
+		apply = p.declared.compare
+	}
+	results, err := apply(r.Context(), set.Policies...)
 	return append(stored, results...), err
 }
 
@@ -77,35 +79,57 @@ func (p *Policies) deletePolicies(r *http.Request) (any, error) {
 	if p.cfg.Kubernetes != nil {
 		return nil, errKubernetes
 	}
-	if name := r.URL.Query().Get("name"); name != "" {
+	if name := r.URL.Query().Get("name"); name != "" && !api.IsDryRun(r) {
 		if key, ok := inspectkeys.Named(name); ok {
-			return p.deleteAll(r.Context(), nil, []inspectkeys.Object{key})
+			return p.deleteAll(r.Context(), &manifest.Set{Keys: []manifest.Key{key}})
 		}
 		return p.declared.delete(r.Context(), name)
 	}
-	documents, keys, err := p.readFile(r)
+
+	set, err := p.readFile(r)
 	if err != nil {
 		return nil, err
 	}
-	var names []string
-	for _, d := range documents {
-		names = append(names, namesOf(d.Ref)[0])
+	if api.IsDryRun(r) {
+		return p.find(r.Context(), set)
 	}
-	return p.deleteAll(r.Context(), names, keys)
+	return p.deleteAll(r.Context(), set)
+}
+
+// find returns what deleting each of the documents and keys would do.
+func (p *Policies) find(ctx context.Context, set *manifest.Set) ([]api.PolicyResult, error) {
+	keys, err := p.cfg.Secrets.Apply(ctx, set.Keys, true)
+	if err != nil {
+		return nil, err
+	}
+	documents, err := p.declared.compare(ctx, set.Policies...)
+
+	results := append(documents, keys...)
+	for i, result := range results {
+		results[i].Action = "deleted"
+		if result.Action == "created" {
+			results[i].Action = api.NotFound
+		}
+	}
+	return results, err
 }
 
 // deleteAll deletes nothing if one of the documents or keys does not exist.
-func (p *Policies) deleteAll(
-	ctx context.Context, names []string, keys []inspectkeys.Object,
-) ([]api.PolicyResult, error) {
-	if err := p.cfg.Secrets.Find(ctx, keys); err != nil {
+func (p *Policies) deleteAll(ctx context.Context, set *manifest.Set) ([]api.PolicyResult, error) {
+	if err := p.cfg.Secrets.Find(ctx, set.Keys); err != nil {
 		return nil, err
+	}
+
+	var names []string
+	for _, d := range set.Policies {
+		names = append(names, namesOf(d.Ref)[0])
 	}
 	results, err := p.declared.delete(ctx, names...)
 	if err != nil {
 		return nil, err
 	}
-	deleted, err := p.cfg.Secrets.Delete(ctx, keys)
+
+	deleted, err := p.cfg.Secrets.Delete(ctx, set.Keys)
 	return append(results, deleted...), err
 }
 
@@ -118,11 +142,11 @@ func (p *Policies) postExplain(r *http.Request) (any, error) {
 }
 
 func (p *Policies) postTry(r *http.Request) (any, error) {
-	documents, _, err := p.readFile(r)
+	set, err := p.readFile(r)
 	if err != nil {
 		return nil, err
 	}
-	return p.try(r.Context(), documents)
+	return p.try(r.Context(), set.Policies)
 }
 
 func (p *Policies) setConsent(r *http.Request) (any, error) {

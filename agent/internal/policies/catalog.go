@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"causeway/identity"
 	"causeway/lb"
 	"causeway/policy"
 	"causeway/policy/manifest"
@@ -52,7 +53,7 @@ func newEntry(cluster string, d policy.Document, accepted bool) *entry {
 			}
 			for _, port := range rule.Ports {
 				if port.Name != "" {
-					e.labelKeys[policy.PortLabels+port.Name] = true
+					e.labelKeys[identity.PortLabels+port.Name] = true
 				}
 			}
 		}

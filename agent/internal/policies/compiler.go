@@ -62,7 +62,7 @@ func (c *compiler) compile(policies []*policy.Policy, subject *policy.End) *poli
 		return nil
 	}
 	ports := maps.Clone(subject.Labels)
-	maps.DeleteFunc(ports, func(key, _ string) bool { return !strings.HasPrefix(key, policy.PortLabels) })
+	maps.DeleteFunc(ports, func(key, _ string) bool { return !strings.HasPrefix(key, identity.PortLabels) })
 	key := []byte(identity.Labels(ports).String())
 	for _, a := range subject.NodeAddresses {
 		key = a.AppendTo(append(key, ' '))

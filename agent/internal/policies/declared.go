@@ -173,7 +173,8 @@ func checkSizes(documents []policy.Document) error {
 	return nil
 }
 
-func (s *declaredStore) apply(
+// compare returns what applying the documents would do.
+func (s *declaredStore) compare(
 	ctx context.Context, documents ...policy.Document,
 ) (results []api.PolicyResult, err error) {
 	existing, err := s.list(ctx)
@@ -181,7 +182,6 @@ func (s *declaredStore) apply(
 		return nil, err
 	}
 
-	values := map[string][]byte{}
 	for _, d := range documents {
 		action := "created"
 		if old, ok := existing[d.Ref]; ok && old.Version() == d.Version() {
@@ -189,8 +189,20 @@ func (s *declaredStore) apply(
 		} else if ok {
 			action = "configured"
 		}
-		values[d.Path()] = d.Encode()
 		results = append(results, api.PolicyResult{Ref: d.Ref, Action: action})
+	}
+	return results, nil
+}
+
+func (s *declaredStore) apply(ctx context.Context, documents ...policy.Document) ([]api.PolicyResult, error) {
+	results, err := s.compare(ctx, documents...)
+	if err != nil {
+		return nil, err
+	}
+
+	values := map[string][]byte{}
+	for _, d := range documents {
+		values[d.Path()] = d.Encode()
 	}
 	return results, s.set.Change(ctx, values)
 }

@@ -101,6 +101,12 @@ func (v view) locate(text string, ipv6 bool) (namedEnd, error) {
 	case err == nil && strings.Contains(text, "."):
 		return namedEnd{End: policy.Named(text, ipv6), name: text}, nil
 	}
+
+	for s := range withPrefix(v, v.Services, "") {
+		if s.Name.Name == name || s.Name.String() == name {
+			return namedEnd{}, api.Missing("cluster %s has no pod %.300q: did you mean service/%s?", v.cluster, text, s.Name)
+		}
+	}
 	return namedEnd{}, api.Missing("cluster %s does not know %.300q: want [CLUSTER/]NAMESPACE/POD, "+
 		"node/[CLUSTER/]NAME, service/NAMESPACE/NAME, ingress, an IP address or a DNS name",
 		v.cluster, text)

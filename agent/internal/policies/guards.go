@@ -56,10 +56,18 @@ func guardPolicy(cluster string, g routing.PodGuard, proxies []netip.Addr) *poli
 		direct = append(direct, policy.Peer{Block: hostPrefix(a)})
 	}
 
-	port := policy.Port{Protocol: policy.Protocols[string(g.Protocol)], First: g.Target, Last: g.Target, Name: g.TargetName}
+	var guards []policy.Guard
+	protocol := policy.Protocols[string(g.Protocol)]
+	if g.TargetName != "" {
+		guards = append(guards, policy.Guard{Port: policy.Port{Protocol: protocol, Name: g.TargetName}, Direct: direct})
+	}
+	if g.Target != 0 || g.TargetName == "" {
+		guards = append(guards, policy.Guard{Port: policy.Port{Protocol: protocol, First: g.Target, Last: g.Target}, Direct: direct})
+	}
+
 	p.Specs = []policy.Spec{{
 		Subject: policy.Equals(g.Selector).And(policy.Is(identity.NamespaceLabel, namespace)),
-		Guards:  []policy.Guard{{Port: port, Direct: direct}},
+		Guards:  guards,
 	}}
 	return p
 }
@@ -97,7 +105,7 @@ func (e *enforcer) syncGuards(v view) {
 func (s guardSet) addLabels(keys map[string]bool) {
 	for _, g := range s {
 		if g.TargetName != "" {
-			keys[policy.PortLabels+g.TargetName] = true
+			keys[identity.PortLabels+g.TargetName] = true
 		}
 		for _, spec := range g.policy.Specs {
 			for _, r := range spec.Subject {

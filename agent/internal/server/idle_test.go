@@ -54,7 +54,10 @@ func (fakeComponents) Shares(bool) map[lb.PortKey]*api.Serving          { return
 func (fakeComponents) Delete(context.Context, lb.Name) error {
 	return api.Missing("there is no such service")
 }
-func (fakeComponents) Apply(context.Context, []byte) ([]api.ServiceResult, error) { return nil, nil }
+func (fakeComponents) Change(context.Context, []byte, bool, bool) ([]api.ServiceResult, error) {
+	return nil, nil
+}
+
 func (fakeComponents) Rotate(context.Context) (identity.TunnelKey, bool, error) {
 	return identity.TunnelKey{}, false, nil
 }

@@ -4,7 +4,6 @@ package serviceapi
 
 import (
 	"context"
-	"io"
 	"net/http"
 
 	"github.com/cilium/statedb"
@@ -13,6 +12,7 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/identity"
 	"causeway/internal/problem"
+	"causeway/internal/yamlfile"
 	"causeway/lb"
 	"causeway/observe/api"
 	"causeway/observe/overview"
@@ -38,7 +38,7 @@ type API struct {
 
 // A Declarer stores the Services that users declare.
 type Declarer interface {
-	Apply(ctx context.Context, manifests []byte) ([]api.ServiceResult, error)
+	Change(ctx context.Context, manifests []byte, deleting, dryRun bool) ([]api.ServiceResult, error)
 	Delete(ctx context.Context, name lb.Name) error
 }
 
@@ -63,7 +63,8 @@ func (s *API) Register(r *sections.Registry) {
 			sections.Serve(w, r, s.listing(selectionOf(r)))
 		})
 		mux.HandleFunc("GET "+api.PathServiceSummary, s.serviceSummary)
-		mux.HandleFunc("POST "+api.PathServices, s.applyServices)
+		api.HandleChange(mux, "POST "+api.PathServices, s.changeServices)
+		api.HandleChange(mux, "DELETE "+api.PathServices, s.changeServices)
 		mux.HandleFunc("DELETE "+api.PathServices+"/{namespace}/{name}", s.deleteService)
 		mux.HandleFunc("POST "+api.PathServices+"/{namespace}/{name}/try", s.tryService)
 	})
@@ -96,13 +97,13 @@ func (s *API) answerSummary(w http.ResponseWriter, r *http.Request, services []a
 	api.Answer(w, summary, err)
 }
 
-func (s *API) applyServices(w http.ResponseWriter, r *http.Request) {
-	manifests, err := io.ReadAll(http.MaxBytesReader(w, r.Body, api.MaxBody))
+func (s *API) changeServices(w http.ResponseWriter, r *http.Request) {
+	manifests, err := yamlfile.ReadAll(r.Body, "the input", api.MaxBody)
 	if err != nil {
-		api.Answer(w, nil, api.Invalid("manifests: %w", err))
+		api.Answer(w, nil, api.Invalid("%w", err))
 		return
 	}
-	results, err := s.Declarer.Apply(r.Context(), manifests)
+	results, err := s.Declarer.Change(r.Context(), manifests, r.Method == http.MethodDelete, api.IsDryRun(r))
 	api.Answer(w, results, err)
 }
 

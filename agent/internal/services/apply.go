@@ -15,15 +15,22 @@ import (
 	"causeway/observe/api"
 )
 
-// plan is the transaction for an apply: the services, their address
-// reservations, and the conditions.
+// plan holds the writes of a change: the services, their address reservations, and the
+// conditions. Nothing is written until all of it is planned.
 type plan struct {
 	*Declarer
-	conds   []kvstore.Condition
-	ops     []kvstore.Op
+	// writes has those that are planned, and write the one that is being planned.
+	writes []write
+	write  write
+
 	results []api.ServiceResult
-	// unchanged holds the conditions on services that need no write.
-	unchanged []kvstore.Condition
+	applied []lb.Service
+	// done has the actions that earlier attempts have committed. It may be nil.
+	done map[resultKey]string
+	// entries has the Services that were read from etcd, by key. isListed means that it has all.
+	entries  map[string]kvstore.Entry
+	isListed bool
+
 	// used holds the addresses in use. It is nil until an address is needed.
 	used map[netip.Addr]reservation
 	// reservedBy has the addresses that etcd has reserved, by owner.
@@ -41,42 +48,70 @@ type reservation struct {
 	tablesOnly bool
 }
 
-// add adds one service to the plan.
-func (p *plan) add(ctx context.Context, wanted manifest.Declaration) error {
+// add plans one service, and returns its result.
+func (p *plan) add(ctx context.Context, wanted manifest.Declaration) (result api.ServiceResult, _ error) {
 	service := wanted.Service
-	key := lb.ServiceKey(service.Cluster, service.Name)
-	entry, err := p.Store.Get(ctx, key)
-	if err != nil && !errors.Is(err, kvstore.ErrNotFound) {
-		return err
+	entry, old, err := p.stored(ctx, service.Name)
+	if err != nil {
+		return result, err
 	}
-
-	old, oldErr := lb.DecodeService(key, entry.Value)
-	exists := err == nil && oldErr == nil // an unreadable entry is overwritten
 	if service.ClusterIPs, err = p.addresses(ctx, wanted, old.ClusterIPs); err != nil {
-		return err
+		return result, err
 	}
 
-	result := api.ServiceResult{Service: service.Name, Action: "created"}
+	result = api.ServiceResult{Service: service.Name, Action: "created"}
 	for _, ip := range service.ClusterIPs {
 		result.ClusterIPs = append(result.ClusterIPs, ip.String())
 	}
 
 	value := lb.EncodeService(p.withControls(service, old))
-	switch {
+	switch exists := old.Name == service.Name; {
 	case exists && string(value) == string(entry.Value):
+		// It needs no condition: a concurrent change to it counts as the later one.
 		result.Action = "unchanged"
+		return result, nil
 	case exists:
 		result.Action = "configured"
 	}
-	p.results = append(p.results, result)
 
-	cond := kvstore.Condition{Key: key, Revision: entry.Revision}
-	if result.Action == "unchanged" {
-		p.unchanged = append(p.unchanged, cond)
-	} else {
-		p.conds = append(p.conds, cond)
-		p.ops = append(p.ops, kvstore.Op{Kind: kvstore.OpPut, Key: key, Value: value})
+	p.finishWrite(service.Name, entry, kvstore.Op{Kind: kvstore.OpPut, Key: entry.Key, Value: value})
+	return result, nil
+}
+
+// stored returns a service's entry in etcd, and its value. That is zero if the entry is missing,
+// or unreadable and so to be overwritten.
+func (p *plan) stored(ctx context.Context, name lb.Name) (entry kvstore.Entry, service lb.Service, err error) {
+	key := lb.ServiceKey(p.Cluster.Name, name)
+	entry, known := p.entries[key]
+	if !known && !p.isListed {
+		if entry, err = p.Store.Get(ctx, key); err != nil && !errors.Is(err, kvstore.ErrNotFound) {
+			return entry, service, err
+		}
+		if p.entries != nil {
+			p.entries[key] = entry
+		}
 	}
+
+	entry.Key = key
+	service, _ = lb.DecodeService(key, entry.Value)
+	return entry, service, nil
+}
+
+// remove plans the deletion of a service.
+func (p *plan) remove(ctx context.Context, name lb.Name) error {
+	entry, _, err := p.stored(ctx, name)
+	if err != nil {
+		return err
+	}
+	if entry.Revision == 0 {
+		return api.Missing("service %s is not declared in cluster %s", name, p.Cluster.Name)
+	}
+	if err := p.loadReservations(ctx); err != nil {
+		return err
+	}
+
+	p.release(name, nil)
+	p.finishWrite(name, entry, kvstore.Op{Kind: kvstore.OpDelete, Key: entry.Key})
 	return nil
 }
 
@@ -169,8 +204,8 @@ func (p *plan) reserve(service lb.Service, family lb.Family, ip netip.Addr) (net
 
 	// The condition fails the transaction if another node reserves the IP first.
 	key := reservationKey(service.Cluster, ip)
-	p.conds = append(p.conds, kvstore.Condition{Key: key, Revision: p.used[ip].revision})
-	p.ops = append(p.ops, kvstore.Op{Kind: kvstore.OpPut, Key: key, Value: []byte(service.Name.String())})
+	p.write.conds = append(p.write.conds, kvstore.Condition{Key: key, Revision: p.used[ip].revision})
+	p.write.ops = append(p.write.ops, kvstore.Op{Kind: kvstore.OpPut, Key: key, Value: []byte(service.Name.String())})
 	p.used[ip] = reservation{owner: service.Name.String()}
 	return ip, nil
 }
@@ -212,7 +247,7 @@ func (p *plan) checkIP(service lb.Service, ip netip.Addr) error {
 func (p *plan) release(name lb.Name, keep []netip.Addr) {
 	for _, ip := range p.reservedBy[name.String()] {
 		if r := p.used[ip]; r.owner == name.String() && r.revision != 0 && !slices.Contains(keep, ip) {
-			p.ops = append(p.ops, kvstore.Op{Kind: kvstore.OpDelete, Key: reservationKey(p.Cluster.Name, ip)})
+			p.write.ops = append(p.write.ops, kvstore.Op{Kind: kvstore.OpDelete, Key: reservationKey(p.Cluster.Name, ip)})
 		}
 	}
 }

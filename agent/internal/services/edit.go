@@ -62,13 +62,13 @@ func (s *Declarer) tryEdit(
 	}
 
 	wanted.Cluster, wanted.ClusterID = s.Cluster.Name, uint8(s.Cluster.ID)
-	p := &plan{Declarer: s, conds: []kvstore.Condition{{Key: key, Revision: entry.Revision}}}
-	if err := p.add(ctx, wanted); err != nil || len(p.ops) == 0 {
+	p := &plan{Declarer: s, entries: map[string]kvstore.Entry{key: entry}}
+	if _, err := p.add(ctx, wanted); err != nil || len(p.writes) == 0 {
 		return err
 	}
-	if err := s.Store.Txn(ctx, p.conds, p.ops); err != nil {
+	if err := p.commit(ctx); err != nil {
 		return err
 	}
-	s.waitProgrammed(ctx, name)
+	s.waitProgrammed(ctx, *service)
 	return nil
 }

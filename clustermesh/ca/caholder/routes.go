@@ -240,10 +240,6 @@ func (s Routes) clientCertificate(w http.ResponseWriter, r *http.Request, user s
 	api.Answer(w, api.XDSCertificate{Cert: string(cert), CA: string(authority.CertPEM())}, nil)
 }
 
-// maxBackup limits the size of a backup, in bytes. One with 65,000 identities and
-// as many Services is smaller.
-const maxBackup = 256 << 20
-
 func (s Routes) backup(w http.ResponseWriter, r *http.Request) {
 	b, err := s.Store.Backup(r.Context())
 	api.Answer(w, b, err)
@@ -251,7 +247,7 @@ func (s Routes) backup(w http.ResponseWriter, r *http.Request) {
 
 func (s Routes) restore(w http.ResponseWriter, r *http.Request) {
 	var b api.Backup
-	if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxBackup)).Decode(&b); err != nil {
+	if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, api.MaxBackup)).Decode(&b); err != nil {
 		api.Answer(w, nil, api.Invalid("invalid backup: %w", err))
 		return
 	}

@@ -9,9 +9,9 @@ import (
 	"slices"
 
 	"github.com/spiffe/go-spiffe/v2/spiffeid"
-	"sigs.k8s.io/yaml"
 
 	"causeway/identity/spiffe/svid"
+	"causeway/internal/yamlfile"
 )
 
 // The profiles of the SPIFFE Federation standard.
@@ -55,7 +55,7 @@ func Parse(text []byte, own string) (d Declaration, err error) {
 	if len(text) > maxDeclarationBytes {
 		return d, fmt.Errorf("it has more than %d bytes", maxDeclarationBytes)
 	}
-	if err := yaml.UnmarshalStrict(text, &d); err != nil {
+	if err := yamlfile.Unmarshal(text, &d); err != nil {
 		return d, fmt.Errorf("%.300s", err.Error())
 	}
 	if len(d.TrustDomains) > maxDomains || len(d.Peers) > maxPeers {

@@ -17,13 +17,13 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
-	"os"
 	"slices"
 	"sync"
 	"time"
 
 	"causeway/identity/spiffe/svid"
 	"causeway/internal/wait"
+	"causeway/internal/yamlfile"
 	"causeway/kvstore"
 )
 
@@ -51,7 +51,7 @@ type Files struct {
 func (f Files) Config(etcd kvstore.Store) (cfg Config, err error) {
 	cfg = Config{Source: f.Declaration, Store: EtcdStore{etcd}}
 	if f.Declaration != "" {
-		cfg.Declaration = func(context.Context) ([]byte, error) { return os.ReadFile(f.Declaration) }
+		cfg.Declaration = func(context.Context) ([]byte, error) { return yamlfile.ReadFile(f.Declaration, yamlfile.Small.Bytes) }
 	}
 	if f.Listen != "" {
 		cfg.Listen, err = netip.ParseAddrPort(f.Listen)

@@ -13,7 +13,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"sync"
 	"syscall"
@@ -29,7 +28,7 @@ import (
 	"causeway/identity/pki"
 	"causeway/internal/dev/testenv"
 	"causeway/internal/dev/testenv/port"
-	"causeway/k8s/precheck"
+	"causeway/k8s/manifestfile"
 	"causeway/kvstore/server"
 )
 
@@ -200,7 +199,7 @@ func (s *Server) CreateAll(t *testing.T, text string, paths ...string) {
 	if paths == nil {
 		paths = []string{"-"}
 	}
-	in, err := precheck.Read(paths, strings.NewReader(text), precheck.Options{Relevant: regexp.MustCompile("")})
+	in, err := manifestfile.Read(t.Context(), paths, manifestfile.Options{Stdin: strings.NewReader(text)})
 	if err != nil || in.Errors != nil {
 		t.Fatal(err, in.Errors)
 	}

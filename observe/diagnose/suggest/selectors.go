@@ -34,7 +34,7 @@ var volatileNames = []string{"pod-name", "job-name", "managed-by", "heritage"}
 // ignoredPrefixes start the keys that Causeway adds to an identity, and those that
 // Kubernetes copies from the pod's node.
 var ignoredPrefixes = []string{
-	"io.cilium.", "io.kubernetes.pod.", policy.PortLabels, policy.OmittedLabel, "topology.kubernetes.io/",
+	"io.cilium.", "io.kubernetes.pod.", identity.PortLabels, policy.OmittedLabel, "topology.kubernetes.io/",
 }
 
 // generatedValue matches digests, UUIDs, Unix times and version numbers.

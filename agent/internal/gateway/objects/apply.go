@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"io"
 	"net/http"
 	"slices"
 	"time"
@@ -31,9 +30,9 @@ func (o *Objects) Handle(mux *http.ServeMux, certificates func() ([]api.UsedCert
 		if err != nil {
 			return nil, err
 		}
-		results, err := o.apply(r.Context(), objects)
-		if err != nil {
-			return nil, err
+		results, err := o.apply(r.Context(), objects, api.IsDryRun(r))
+		if err != nil || api.IsDryRun(r) {
+			return results, err
 		}
 
 		used, _ := certificates()
@@ -44,7 +43,7 @@ func (o *Objects) Handle(mux *http.ServeMux, certificates func() ([]api.UsedCert
 	for method, call := range map[string]func(*http.Request) ([]api.GatewayObject, error){
 		http.MethodPost: post, http.MethodDelete: o.del,
 	} {
-		mux.HandleFunc(method+" "+api.PathGatewayObjects, func(w http.ResponseWriter, r *http.Request) {
+		api.HandleChange(mux, method+" "+api.PathGatewayObjects, func(w http.ResponseWriter, r *http.Request) {
 			if o.cfg.Kubernetes {
 				api.Answer(w, nil, errKubernetes)
 				return
@@ -53,21 +52,6 @@ func (o *Objects) Handle(mux *http.ServeMux, certificates func() ([]api.UsedCert
 			api.Answer(w, results, err)
 		})
 	}
-}
-
-func readFile(r *http.Request) ([]gateway.Object, error) {
-	data, err := io.ReadAll(io.LimitReader(r.Body, api.MaxBody+1))
-	if err != nil {
-		return nil, api.Invalid("reading the file: %w", err)
-	}
-	if len(data) > api.MaxBody {
-		return nil, api.Invalid("the file has more than %d bytes: split it", api.MaxBody)
-	}
-	objects, err := parse(data, r.URL.Query().Get("namespace"))
-	if err != nil {
-		return nil, api.Invalid("%w; nothing was changed", err)
-	}
-	return objects, nil
 }
 
 // read returns the newest objects, because the watch may lag.
@@ -79,7 +63,9 @@ func (o *Objects) read(ctx context.Context) (view, error) {
 	return viewOf(c, standing.Current), err
 }
 
-func (o *Objects) apply(ctx context.Context, objects []gateway.Object) (results []api.GatewayObject, err error) {
+func (o *Objects) apply(
+	ctx context.Context, objects []gateway.Object, dryRun bool,
+) (results []api.GatewayObject, err error) {
 	before, err := o.read(ctx)
 	if err != nil {
 		return nil, err
@@ -106,6 +92,10 @@ func (o *Objects) apply(ctx context.Context, objects []gateway.Object) (results 
 	if err := o.checkEffective(before.lost, changes); err != nil {
 		return nil, err
 	}
+	if dryRun {
+		return results, nil
+	}
+
 	if err := o.stored.Change(ctx, changes); err != nil {
 		return nil, fmt.Errorf("storing the objects: %w; some may be stored, so apply the file again", err)
 	}
@@ -172,15 +162,23 @@ func (o *Objects) del(r *http.Request) (results []api.GatewayObject, err error) 
 
 	deleted := map[string][]byte{}
 	for _, id := range ids {
-		if before.objects[id] == nil && !slices.Contains(before.lost, id) {
+		result := api.GatewayObject{ObjectRef: api.ObjectRef(id), Action: "deleted"}
+		switch {
+		case before.objects[id] != nil || slices.Contains(before.lost, id):
+			deleted[keyOf("", id)] = nil
+		case api.IsDryRun(r):
+			result.Action = api.NotFound
+		default:
 			return nil, api.Missing("%s does not exist; nothing was deleted", id)
 		}
-		deleted[keyOf("", id)] = nil
-		results = append(results, api.GatewayObject{ObjectRef: api.ObjectRef(id), Action: "deleted"})
+		results = append(results, result)
 	}
 
 	if err := o.checkEffective(before.lost, deleted); err != nil {
 		return nil, err
+	}
+	if api.IsDryRun(r) {
+		return results, nil
 	}
 	return results, o.stored.Change(r.Context(), deleted)
 }

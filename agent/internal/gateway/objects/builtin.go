@@ -95,6 +95,10 @@ func service(name lb.Name, self string, declared []lb.Service) *corev1.Service {
 				Name: p.Name, Protocol: corev1.Protocol(p.Protocol), Port: int32(p.Port), AppProtocol: &p.AppProtocol,
 				TargetPort: intstr.FromInt32(int32(p.TargetPort)),
 			}
+			if p.TargetName != "" { // It keeps the number, for pods without the name's label.
+				port.TargetPort.Type = intstr.String
+				port.TargetPort.StrVal = p.TargetName
+			}
 			if p.AppProtocol == "" {
 				port.AppProtocol = nil
 			}

@@ -1,11 +1,15 @@
 package objects
 
 import (
+	"bytes"
 	"cmp"
 	"encoding/json"
+	"net/http"
+	"net/http/httptest"
 	"testing"
 
 	"causeway/internal/dev/testenv/fuzzdoc"
+	"causeway/lb/gateway"
 )
 
 func FuzzManifest(f *testing.F) {
@@ -26,4 +30,8 @@ spec: {parentRefs: [{name: edge}], rules: [{backendRefs: [{name: web, port: 80}]
 			}
 		}
 	})
+}
+
+func parse(text []byte, namespace string) ([]gateway.Object, error) {
+	return readFile(httptest.NewRequest(http.MethodPost, "/?namespace="+namespace, bytes.NewReader(text)))
 }

@@ -139,7 +139,7 @@ func (l *leader) step(ctx context.Context) error {
 		// The translator reports a status only if it differs from the object's.
 		l.translator.Put(updated)
 		if a := l.applied[idOf(updated)]; a != nil {
-			a.problems = conditionProblems(updated)
+			a.problems = gateway.Failures(updated)
 		}
 	}
 	if err := l.term.Wait(ctx); err != nil {
@@ -171,7 +171,7 @@ func (l *leader) takeObjects(known map[routing.ID][]byte) {
 			l.remove(id)
 			continue
 		}
-		a.problems = conditionProblems(object)
+		a.problems = gateway.Failures(object)
 		if id.Kind == kindNamespace {
 			object = namespace(id.Name, object.GetLabels())
 		}

@@ -230,21 +230,22 @@ func TestRejectedFilesChangeNothing(t *testing.T) {
 	store := fake.NewMemory()
 	defer store.Close()
 	o := New(Config{Store: store})
+	other := strings.Replace(gatewayYAML, "name: web", "name: other", 1)
 	for bad, want := range map[string]string{
-		strings.Replace(routeYAML, "backendRefs", "backendRef", 1):                                                           `object 2: HTTPRoute default/shop: unknown field \"spec.rules[0].backendRef\"`,
-		strings.Replace(routeYAML, "80", "eighty", 1):                                                                        "cannot unmarshal string",
+		strings.Replace(routeYAML, "backendRefs", "backendRef", 1):                                                           "HTTPRoute default/shop: spec.rules[0].backendRef is an unknown field",
+		strings.Replace(routeYAML, "80", "eighty", 1):                                                                        "port must be a number",
 		strings.Replace(routeYAML, "/v1", "/v2", 1):                                                                          "use gateway.networking.k8s.io/v1",
 		strings.Replace(routeYAML, "{name: shop}", "{name: a/b}", 1):                                                         "lower-case letters",
-		"{apiVersion: v1, kind: Service, metadata: {name: shop}}":                                                            "clustermesh service apply",
-		"{apiVersion: apps/v1, kind: Deployment}":                                                                            "the supported kinds are",
+		"{apiVersion: v1, kind: Service, metadata: {name: shop}}":                                                            "clustermesh apply",
+		"{apiVersion: apps/v1, kind: Deployment}":                                                                            "is not supported here",
 		"{apiVersion: v1, kind: Secret, metadata: {name: s}, data: {a: _}}":                                                  "base64",
 		"{apiVersion: v1, kind: ConfigMap, metadata: {name: s}, data: {a: " + strings.Repeat("x", maxObject) + "}}":          "the limit is",
-		strings.Replace(gatewayYAML, "port: 80", "port: 80\n    filters: {requests: [{type: ExternalAuth}]}", 1):             "the field spec.listeners[0].filters",
-		strings.Replace(gatewayYAML, "  listeners:", "  addresses: [{routability: Cluster}]\n  listeners:", 1):               "the field spec.addresses[0].routability",
+		strings.Replace(other, "port: 80", "port: 80\n    filters: {requests: [{type: ExternalAuth}]}", 1):                   "the field spec.listeners[0].filters",
+		strings.Replace(other, "  listeners:", "  addresses: [{routability: Cluster}]\n  listeners:", 1):                     "the field spec.addresses[0].routability",
 		strings.Replace(routeYAML, "backendRefs", "sessionPersistence: {sessionName: a, cookie: {name: b}}, backendRefs", 1): "sessionPersistence.sessionName",
-		gatewayYAML: "twice",
-		"- a":       "not a Kubernetes object",
-		"a: [":      "document 2",
+		strings.Replace(gatewayYAML, "80", "81", 1):                                                                          "twice",
+		"- a":  "not a Kubernetes object",
+		"a: [": "not valid YAML",
 	} {
 		if got := call(o, "POST", "", gatewayYAML+"---\n"+bad); !strings.HasPrefix(got, "400") ||
 			!strings.Contains(got, want) {

@@ -92,6 +92,17 @@ func (e *Env) CompleteClusters() completion {
 	})
 }
 
+// CompleteOwnCluster completes the name of the agent's cluster.
+func (e *Env) CompleteOwnCluster() completion {
+	return completeFirst(e, func(ctx context.Context, c *api.Client) ([]cobra.Completion, error) {
+		status, err := c.Status(ctx)
+		if err != nil {
+			return nil, err
+		}
+		return []cobra.Completion{render.Printable(status.Cluster)}, nil
+	})
+}
+
 // CompleteTokens completes the ID of a token.
 func (e *Env) CompleteTokens() completion {
 	return completeFirst(e, func(ctx context.Context, c *api.Client) (words []cobra.Completion, err error) {

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -16,6 +17,8 @@ import (
 type Console struct {
 	In       io.Reader
 	Out, Err io.Writer
+	// Interrupted is closed by Ctrl-C. It may be nil.
+	Interrupted <-chan struct{}
 	// Warnings, if set, gets a copy of each line that is a warning. A command that
 	// runs another one uses it to show only those.
 	Warnings io.Writer
@@ -111,7 +114,9 @@ func (con *Console) Confirm(question string) error {
 	}
 	fmt.Fprintf(con.Err, "%s [y/N] ", render.Printable(question))
 	var response string
-	_, _ = fmt.Fscanln(con.In, &response)
+	if _, err := fmt.Fscanln(con.Stdin(), &response); errors.Is(err, context.Canceled) {
+		return err
+	}
 	if a := strings.ToLower(response); a != "y" && a != "yes" {
 		return &ExitError{ExitFailed, errors.New("not confirmed; nothing was changed")}
 	}

@@ -19,24 +19,9 @@ func AsUTF8(r io.Reader) io.Reader { return transform.NewReader(r, unicode.BOMOv
 // the mark would wait for three bytes.
 func (con *Console) TextIn() io.Reader {
 	if con.TerminalIn {
-		return con.In
+		return con.Stdin()
 	}
-	return AsUTF8(con.In)
-}
-
-// ReadFile reads the file given with -f.
-func (con *Console) ReadFile(name string) ([]byte, error) {
-	switch name {
-	case "":
-		return nil, UsageError("no manifest specified: use -f FILE, or -f - for stdin")
-	case "-":
-		b, err := io.ReadAll(con.In)
-		if err != nil {
-			return nil, fmt.Errorf("reading stdin: %w", err)
-		}
-		return b, nil
-	}
-	return os.ReadFile(name)
+	return AsUTF8(con.Stdin())
 }
 
 // CheckOverwrite rejects an existing file unless force is set, and always rejects

@@ -1,8 +1,8 @@
 package daemoncmd
 
 import (
-	"bytes"
 	"encoding/json"
+	jsonv2 "encoding/json/v2"
 	"fmt"
 	"io"
 	"os"
@@ -88,23 +88,13 @@ CA is rejected: reinstall with the CA from --extract-ca first.`,
 		Example: "  clustermesh kvstore restore east.json --context east",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			var text []byte
-			var err error
-			if args[0] == "-" {
-				text, err = io.ReadAll(e.In)
-			} else {
-				text, err = os.ReadFile(args[0])
-			}
-			if err == nil {
-				text, err = io.ReadAll(cli.AsUTF8(bytes.NewReader(text)))
-			}
+			b, err := cli.Work(cmd.Context(), &e.Console, func(func(string)) (api.Backup, error) {
+				return readBackup(e, args[0])
+			})
 			if err != nil {
-				return cli.UsageError("reading the backup: %v", err)
+				return err
 			}
-			var b api.Backup
-			if err := json.Unmarshal(text, &b); err != nil || b.Version == 0 {
-				return cli.UsageError("%s is not a Causeway etcd backup: create one with clustermesh kvstore backup", render.Printable(args[0]))
-			}
+
 			if cmd.Flags().Changed("extract-ca") {
 				return extractCA(e, &b, caDir)
 			}
@@ -158,4 +148,23 @@ func restoreSummary(entries int, done *api.Restored) string {
 		text += ", so nothing was missing"
 	}
 	return text
+}
+
+// readBackup decodes a stream, so that another kind of file is rejected at once.
+func readBackup(e *cli.Env, name string) (b api.Backup, _ error) {
+	in := e.Stdin()
+	if name != "-" {
+		file, err := os.Open(name)
+		if err != nil {
+			return b, cli.UsageError("reading the backup: %v", err)
+		}
+		defer file.Close()
+		in = file
+	}
+
+	if err := jsonv2.UnmarshalRead(io.LimitReader(cli.AsUTF8(in), api.MaxBackup), &b); err != nil || b.Version == 0 {
+		return b, cli.UsageError("%s is not a complete Causeway etcd backup of at most %d MiB: create one with "+
+			"clustermesh kvstore backup", render.Printable(name), api.MaxBackup>>20)
+	}
+	return b, nil
 }

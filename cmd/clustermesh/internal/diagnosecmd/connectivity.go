@@ -226,7 +226,7 @@ func newProbeClientCommand(e *cli.Env) *cobra.Command {
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var batch probe.Batch
-			if err := json.NewDecoder(e.In).Decode(&batch); err != nil {
+			if err := json.NewDecoder(e.Stdin()).Decode(&batch); err != nil {
 				return fmt.Errorf("read probes: %w", err)
 			}
 			return json.NewEncoder(e.Out).Encode(batch.Run(cmd.Context()))

@@ -136,7 +136,7 @@ func labelSummary(l identity.Labels) string {
 	own := maps.Clone(l)
 	maps.DeleteFunc(own, func(key, _ string) bool {
 		return key == identity.NamespaceLabel || key == policy.ServiceAccountLabel || key == policy.OmittedLabel ||
-			strings.HasPrefix(key, policy.PortLabels)
+			strings.HasPrefix(key, identity.PortLabels)
 	})
 	return l[identity.NamespaceLabel] + "/{" + own.String() + "}"
 }

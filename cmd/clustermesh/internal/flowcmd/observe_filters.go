@@ -92,6 +92,9 @@ func (f flagFunc) String() string     { return "" }
 func (f flagFunc) Type() string       { return f.kind }
 func (f flagFunc) Set(s string) error { return f.set(s) }
 
+// Repeatable says that the flag's values add up.
+func (flagFunc) Repeatable() {}
+
 func (f *flowFilters) register(cmd *cobra.Command) {
 	f.include = filterValues{}
 	not := cmd.Flags().VarPF(flagFunc{"bool", func(value string) error {

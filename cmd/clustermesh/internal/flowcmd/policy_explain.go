@@ -51,6 +51,8 @@ Exit codes:
 			return nil
 		},
 	}.Command(e)
+	cmd.ValidArgsFunction = e.CompleteEnds
+
 	var namespace string
 	cli.NamespaceFlag(cmd, &namespace)
 	cmd.Args = func(_ *cobra.Command, args []string) error {

@@ -9,7 +9,9 @@ import (
 	"sync"
 
 	"causeway/cmd/clustermesh/internal/cli"
+	"causeway/cmd/clustermesh/internal/manifests"
 	"causeway/cmd/clustermesh/internal/render"
+	"causeway/k8s/manifest"
 	"causeway/observe/api"
 
 	"github.com/spf13/cobra"
@@ -33,7 +35,7 @@ func newPolicyDropsCommand(e *cli.Env) *cobra.Command {
 
 func newPolicyTryCommand(e *cli.Env) *cobra.Command {
 	f := render.FormatTable
-	file := policyFile{}
+	files := manifests.Files{Parts: manifest.Policies}
 	cmd := &cobra.Command{
 		Use:   "try -f FILE",
 		Short: "Preview the effect of policies on recent connections",
@@ -48,12 +50,15 @@ Exit codes:
 		Example: "  clustermesh policy try -f closed.yaml -n shop --context east",
 		Args:    cobra.NoArgs,
 		RunE: e.WithClient(func(cmd *cobra.Command, c *api.Client, _ []string) error {
-			manifests, err := file.read(e)
+			set, err := files.Read(cmd.Context(), e)
 			if err != nil {
 				return err
 			}
+
+			// No node needs a Secret for this, and a query through Kubernetes would be stored.
+			body := set.Request(manifest.Policies, func(o *manifest.Object) bool { return o.Kind != manifest.KindSecret })
 			try := func(c *api.Client, ctx context.Context) ([]api.PolicyFlow, error) {
-				return c.TryPolicies(ctx, manifests)
+				return c.TryPolicies(ctx, api.PolicyFile{Manifests: body})
 			}
 			if _, err := try(c, cmd.Context()); err != nil { // Report a rejection once, not per node.
 				return err
@@ -65,7 +70,7 @@ Exit codes:
 			return err
 		}),
 	}
-	file.flags(cmd)
+	files.AddFlags(cmd)
 	e.OutputFlag(cmd, &f)
 	return cmd
 }

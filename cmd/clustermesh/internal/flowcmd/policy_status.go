@@ -8,7 +8,6 @@ import (
 
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/render"
-	"causeway/internal/wait"
 	"causeway/observe/api"
 
 	"github.com/spf13/cobra"
@@ -28,7 +27,7 @@ Exit codes:
   1  some nodes do not, or a policy is invalid or lacks a key`,
 		Example: "  clustermesh policy status --context east\n  clustermesh policy status --wait --all-contexts",
 		Get: func(c *api.Client, ctx context.Context) (api.PolicyStatus, error) {
-			return awaitPolicies(ctx, c, time.Now().Add(wait), allApplied)
+			return cli.AwaitPolicies(ctx, c, time.Now().Add(wait), allApplied)
 		},
 		Print: printPolicyStatus,
 		Verdict: func(s api.PolicyStatus) error {
@@ -44,35 +43,6 @@ Exit codes:
 }
 
 func allApplied(s api.PolicyStatus) bool { return len(s.Waiting) == 0 }
-
-// appliedLocally is allApplied without the peers that get shared policies, each of
-// which adds a line to Waiting.
-func appliedLocally(s api.PolicyStatus) bool {
-	waiting := len(s.Waiting)
-	for _, p := range s.Policies {
-		for _, share := range p.Shared {
-			if share.State == api.SharePending {
-				waiting--
-			}
-		}
-	}
-	return waiting <= 0
-}
-
-func awaitPolicies(
-	ctx context.Context, c *api.Client, until time.Time, done func(api.PolicyStatus) bool,
-) (api.PolicyStatus, error) {
-	pauses := wait.NewBackoff(5*time.Millisecond, time.Second)
-	for {
-		s, err := c.PolicyStatus(ctx)
-		if (err == nil && done(s)) || time.Now().After(until) {
-			return s, err
-		}
-		if !wait.Sleep(ctx, pauses.NextBackOff()) {
-			return s, ctx.Err()
-		}
-	}
-}
 
 func printPolicyStatus(p *render.Printer, s api.PolicyStatus) {
 	t := render.NewTable("KIND", "NAMESPACE", "NAME", "FROM", "SHARED WITH", "STATUS")

@@ -150,7 +150,7 @@ func collectFlowFiles(e *cli.Env, cmd *cobra.Command, o *suggestOptions) (*sugge
 func readFlowFile(ctx context.Context, e *cli.Env, name string, yield func(flow.Item)) error {
 	if name == "-" {
 		// Ctrl-C ends the writer of a pipe too, as in "observe -f | policy suggest".
-		return flowfile.Read("stdin", e.In, yield)
+		return flowfile.Read("stdin", e.Stdin(), yield)
 	}
 	file, err := os.Open(name)
 	if err != nil {

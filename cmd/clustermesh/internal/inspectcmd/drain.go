@@ -21,7 +21,7 @@ func NewDrainCommand(e *cli.Env) *cobra.Command {
 		Short: "Stop sending new connections to a node's or a cluster's backends",
 		Long: `Stop all clusters from sending new connections to this node's backends, before
 maintenance or shutdown. Existing connections, pods and the agent are not affected. The
-drain persists across agent restarts until you undo it.
+drain persists across agent restarts until you undo it. With a context, --node selects the node.
 
 With --cluster, move the whole cluster's share of all global Services to the other
 clusters instead. NAME must be the cluster that the command connects to. Its own clients
@@ -44,6 +44,10 @@ Upgrading an agent does not require a drain.`,
 			if err := validate.Name("cluster", cluster); whole && err != nil {
 				return cli.UsageError("--cluster: %v", err)
 			}
+			if e.AsksCluster(cmd) && !whole {
+				return cli.UsageError("a context does not say what to drain: add --node NAME, or --cluster NAME for all nodes")
+			}
+
 			c, err := e.Client(cmd)
 			if err != nil {
 				return err
@@ -79,10 +83,6 @@ Upgrading an agent does not require a drain.`,
 				return err
 			}
 			fmt.Fprintf(e.Out, "%d backends on this node are %s; %d nodes acknowledged in %.2fs, and gossip will update the rest\n", r.Backends, done, r.Told, time.Since(began).Seconds())
-			if node, _ := cmd.Flags().GetString("node"); e.Context != "" && node == "" {
-				e.Warnf("this was an arbitrary node of %s: find drained nodes with clustermesh members, "+
-					"and choose one with --node", render.Printable(e.Context))
-			}
 			if !undo {
 				fmt.Fprintln(e.Out, "existing connections are kept; to undrain the node, run: clustermesh drain --undo"+e.AgentFlags(cmd))
 			}
@@ -92,6 +92,7 @@ Upgrading an agent does not require a drain.`,
 	cmd.Flags().BoolVar(&undo, "undo", false, "return the backends to service")
 	cmd.Flags().StringVar(&cluster, "cluster", "", "drain the whole cluster `NAME` instead of one node")
 	cmd.Flags().BoolVar(&shutdown, "shutdown", false, "drain until the agent restarts, and wait for open connections")
+	_ = cmd.RegisterFlagCompletionFunc("cluster", e.CompleteOwnCluster()) // The flag exists.
 	cmd.MarkFlagsMutuallyExclusive("shutdown", "undo")
 	cmd.MarkFlagsMutuallyExclusive("shutdown", "cluster")
 	return cmd

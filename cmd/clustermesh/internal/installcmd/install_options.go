@@ -11,10 +11,10 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
-	"sigs.k8s.io/yaml"
 
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/internal/installopt"
+	"causeway/internal/yamlfile"
 	"causeway/k8s/install/options"
 	"causeway/observe/flow"
 )
@@ -184,7 +184,7 @@ func parseList(option installopt.Option, items []string, field any) (any, error)
 		})
 	case []flow.Filter:
 		return parseEach(items, func(text string) (f flow.Filter, err error) {
-			if err = yaml.UnmarshalStrict([]byte(text), &f); err != nil {
+			if err = yamlfile.Unmarshal([]byte(text), &f); err != nil {
 				err = fmt.Errorf("%w; want a filter such as '{verdicts: [dropped]}'", err)
 			}
 			return f, err

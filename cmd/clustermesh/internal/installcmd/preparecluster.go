@@ -2,7 +2,7 @@ package installcmd
 
 import (
 	"errors"
-	"os"
+	"fmt"
 
 	"github.com/spf13/cobra"
 
@@ -10,6 +10,7 @@ import (
 	"causeway/cmd/clustermesh/internal/render"
 	"causeway/internal/helmvalues"
 	"causeway/internal/validate"
+	"causeway/internal/yamlfile"
 	"causeway/k8s/install"
 )
 
@@ -38,9 +39,12 @@ clustermesh install and upgrade. It exits with 2, before it changes anything, if
 			if (values == "") != (p.Release == "") {
 				return cli.UsageError("--release and --values require each other")
 			} else if values != "" {
-				text, err := os.ReadFile(values)
+				text, err := yamlfile.ReadFile(values, yamlfile.Small.Bytes)
 				if err != nil {
 					return err
+				}
+				if _, err := yamlfile.ParseOne(text); err != nil {
+					return fmt.Errorf("%s: %w", values, err)
 				}
 				p.Values = string(text)
 

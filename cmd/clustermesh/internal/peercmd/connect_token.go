@@ -87,27 +87,17 @@ func (cn connector) tokenArgument(ctx context.Context, args []string) (string, e
 		}
 		fmt.Fprint(cn.Err, "token: ")
 	}
-	type line struct {
-		text string
-		err  error
-	}
-	read := make(chan line, 1)
-	go func() { // A read cannot be canceled, so after Ctrl-C this runs until exit.
-		text, err := bufio.NewReader(io.LimitReader(cn.TextIn(), maxTokenBytes)).ReadString('\n')
-		read <- line{strings.TrimSpace(text), err}
-	}()
-	select {
-	case <-ctx.Done():
+
+	line, err := bufio.NewReader(io.LimitReader(cn.TextIn(), maxTokenBytes)).ReadString('\n')
+	switch token := strings.TrimSpace(line); {
+	case ctx.Err() != nil:
 		return "", &cli.ExitError{Code: cli.ExitInterrupted, Err: errors.New("interrupted; nothing was changed")}
-	case l := <-read:
-		switch {
-		case l.text != "":
-			return l.text, nil
-		case l.err != nil && l.err != io.EOF:
-			return "", fmt.Errorf("read the token from stdin: %w", l.err)
-		}
-		return "", cli.UsageError("no token on stdin: the first line must be the output of clustermesh token create")
+	case token != "":
+		return token, nil
+	case err != nil && err != io.EOF:
+		return "", fmt.Errorf("read the token from stdin: %w", err)
 	}
+	return "", cli.UsageError("no token on stdin: the first line must be the output of clustermesh token create")
 }
 
 // tokenOrFile returns the first line of the file that arg names, or else arg.

@@ -7,12 +7,10 @@ import (
 	"context"
 	"fmt"
 	"net/netip"
-	"os"
 	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
-	"sigs.k8s.io/yaml"
 
 	"causeway/agent"
 	"causeway/agent/host/hostgroup"
@@ -20,6 +18,7 @@ import (
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/render"
 	"causeway/internal/upgrade"
+	"causeway/internal/yamlfile"
 	"causeway/observe/api"
 )
 
@@ -137,18 +136,27 @@ func (f *joinFlags) join(cmd *cobra.Command, e *cli.Env) error {
 	})
 }
 
+func readSettings(name string, cfg *agent.Config) error {
+	text, err := yamlfile.ReadFile(name, yamlfile.Small.Bytes)
+	if err != nil {
+		return err
+	}
+	file, err := yamlfile.ParseOne(text)
+	if err != nil {
+		return err
+	}
+
+	if err := upgrade.CheckSettings(file.JSON); err != nil {
+		return err
+	}
+	return file.Unmarshal(cfg)
+}
+
 func (f *joinFlags) settings() (cfg agent.Config, err error) {
 	cfg.HostDNS.Enabled = true
 	if f.config != "" {
-		text, err := os.ReadFile(f.config)
-		if err == nil {
-			err = upgrade.CheckSettings(text)
-		}
-		if err == nil {
-			err = yaml.UnmarshalStrict(text, &cfg)
-		}
-		if err != nil {
-			return cfg, cli.UsageError("--config: %v", err)
+		if err := readSettings(f.config, &cfg); err != nil {
+			return cfg, cli.UsageError("--config %s: %v", f.config, err)
 		}
 	}
 	if f.address != "" {

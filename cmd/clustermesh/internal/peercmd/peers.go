@@ -165,16 +165,16 @@ func printPeers(p *render.Printer, peers []api.Peer) {
 			p.Printf("  %s: %s\n", render.Printable(x.Name), line)
 		}
 		for _, warning := range x.Warnings {
-			p.Printf("  warning: %s\n", render.Printable(warning))
+			p.Item("  warning: ", "", warning)
 		}
 		if x.State == render.PeerConnected {
 			if x.Out.NoteIsNew {
-				p.Printf("  %s\n", render.Printable(x.Name+": "+x.Out.Note))
+				p.Item("  ", "", x.Name+": "+x.Out.Note)
 			}
 			continue
 		}
 		for _, why := range x.Why {
-			p.Printf("  %s\n", p.Paint(render.ColorOf(x.State), render.Printable(x.Name+": "+why)))
+			p.Item("  ", render.ColorOf(x.State), x.Name+": "+why)
 		}
 	}
 }

@@ -1,11 +1,9 @@
 package servicecmd
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"net/netip"
 	"regexp"
 	"slices"
@@ -14,13 +12,13 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"sigs.k8s.io/yaml"
 
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/render"
 	"causeway/identity"
 	"causeway/internal/l4"
 	"causeway/internal/wait"
+	"causeway/internal/yamlfile"
 	"causeway/lb"
 	"causeway/observe/api"
 )
@@ -29,9 +27,10 @@ import (
 const defaultGrace = 30 * time.Second
 
 type exposeOptions struct {
+	files                    []string
 	ports, addresses, labels []string
 	health                   api.HostHealthCheck
-	file, namespace          string
+	namespace                string
 	prune, export, headless  bool
 }
 
@@ -62,7 +61,7 @@ See docs/use/hosts.md#servers-on-hosts for the file's format.`,
 		RunE:              func(cmd *cobra.Command, args []string) error { return o.run(e, cmd, args) },
 	}
 	cli.NamespaceFlag(cmd, &o.namespace)
-	cmd.Flags().StringVarP(&o.file, "filename", "f", "", "`FILE` with a list of host services, or - for stdin")
+	cmd.Flags().StringArrayVarP(&o.files, "filename", "f", nil, "`FILE` with a list of host services, or - for stdin (repeatable)")
 	cmd.MarkFlagsMutuallyExclusive("filename", "namespace")
 	f := cmd.Flags()
 	f.StringSliceVar(&o.ports, "port", nil, "`PORT` to expose; repeatable")
@@ -84,7 +83,7 @@ See docs/use/hosts.md#servers-on-hosts for the file's format.`,
 }
 
 func (o exposeOptions) run(e *cli.Env, cmd *cobra.Command, args []string) error {
-	wanted, err := o.services(e, args)
+	wanted, err := o.services(cmd.Context(), e, args)
 	if err != nil {
 		return err
 	}
@@ -120,13 +119,9 @@ func (o exposeOptions) run(e *cli.Env, cmd *cobra.Command, args []string) error 
 }
 
 // services returns the file's services, or else the flags' one without its name.
-func (o exposeOptions) services(e *cli.Env, args []string) ([]api.HostService, error) {
-	if o.file != "" && len(args) == 0 {
-		data, err := e.ReadFile(o.file)
-		if err != nil {
-			return nil, err
-		}
-		return parseHostServices(data)
+func (o exposeOptions) services(ctx context.Context, e *cli.Env, args []string) ([]api.HostService, error) {
+	if len(o.files) > 0 && len(args) == 0 {
+		return cli.Work(ctx, &e.Console, func(func(string)) ([]api.HostService, error) { return readHostServices(e, o.files) })
 	}
 	if len(args) == 0 || len(o.ports) == 0 || o.prune {
 		return nil, cli.UsageError("specify either a Service and --port, or -f FILE and optionally --prune")
@@ -168,23 +163,45 @@ func parseHostPort(text string) (p api.HostServicePort, ok bool) {
 	}, err == nil && hostErr == nil
 }
 
+func readHostServices(e *cli.Env, files []string) (all []api.HostService, err error) {
+	for _, name := range files {
+		var data []byte
+		if name == "-" {
+			name = "stdin"
+			data, err = yamlfile.ReadAll(e.Stdin(), name, yamlfile.Small.Bytes)
+		} else {
+			data, err = yamlfile.ReadFile(name, yamlfile.Small.Bytes)
+		}
+		if err != nil {
+			return nil, err
+		}
+
+		services, err := parseHostServices(data)
+		if err != nil {
+			return nil, fmt.Errorf("%s: %w", name, err)
+		}
+		all = append(all, services...)
+	}
+	return all, nil
+}
+
 // parseHostServices reads every document, and rejects an empty file, because --prune
 // removes what it does not return.
 func parseHostServices(data []byte) (all []api.HostService, err error) {
-	if data, err = io.ReadAll(cli.AsUTF8(bytes.NewReader(data))); err != nil {
+	documents, err := yamlfile.ParseSettings(data)
+	if err != nil {
 		return nil, err
 	}
-	found := false
-	for _, document := range regexp.MustCompile(`(?m)^---`).Split(string(data), -1) {
+	if len(documents) == 0 {
+		return nil, errors.New("the file is empty: write [] for no host services")
+	}
+
+	for _, document := range documents {
 		var list []api.HostService
-		if err := yaml.UnmarshalStrict([]byte(document), &list); err != nil {
-			return nil, fmt.Errorf("want a list such as [{service: shop/db, ports: [{port: 5432}]}]: %w", err)
+		if err := document.Unmarshal(&list); err != nil {
+			return nil, fmt.Errorf("%w; want a list such as [{service: shop/db, ports: [{port: 5432}]}]", err)
 		}
 		all = append(all, list...)
-		found = found || list != nil
-	}
-	if !found {
-		return nil, errors.New("the file is empty: write [] for no host services")
 	}
 
 	for _, s := range all {

@@ -2,13 +2,16 @@ package servicecmd
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"slices"
 	"strings"
 
 	"causeway/cmd/clustermesh/internal/cli"
+	"causeway/cmd/clustermesh/internal/manifests"
 	"causeway/cmd/clustermesh/internal/render"
 	"causeway/internal/phrase"
+	"causeway/k8s/manifest"
 	"causeway/observe/api"
 
 	"github.com/spf13/cobra"
@@ -142,75 +145,35 @@ func routeNames(routes []api.ObjectRef) string {
 	return strings.Join(phrase.Shorten(names, shownRoutes, "+%d more"), ",")
 }
 
-// gatewayFile holds the values of -f and -n.
-type gatewayFile struct{ name, namespace string }
-
-func (f *gatewayFile) flags(cmd *cobra.Command) {
-	cmd.Flags().StringVarP(&f.name, "filename", "f", "", "manifest `FILE`, or - for stdin")
-	cmd.Flags().StringVarP(&f.namespace, "namespace", "n", "", "`NAMESPACE` for objects that specify none (default \"default\")")
-}
-
 func newGatewayApplyCommand(e *cli.Env) *cobra.Command {
-	var file gatewayFile
 	cmd := &cobra.Command{
 		Use:   "apply -f FILE",
 		Short: "Apply Gateways, routes and Ingresses in a cluster without Kubernetes",
-		Long: `Apply Gateways, routes and Ingresses in a cluster without Kubernetes. If the file has an
-unknown kind or field, nothing is applied. Other problems, such as a missing backend, are
+		Long: `Apply Gateways, routes and Ingresses in a cluster without Kubernetes. If an object has
+an unknown field, nothing is applied. Other problems, such as a missing backend, are
 printed as warnings, and "gateway list" shows them until they are fixed.
 
 Supported kinds: Gateway, ListenerSet, HTTPRoute, GRPCRoute, TLSRoute, TCPRoute, UDPRoute,
 BackendTLSPolicy, ReferenceGrant, GatewayClass, Ingress, IngressClass, Secret, ConfigMap,
 RoutePolicy, CiliumEnvoyConfig, CiliumClusterwideEnvoyConfig, and Namespace (for its labels).
-The classes named causeway are built in.`,
+Others are skipped. The classes named causeway are built in.`,
 		Example: "  clustermesh gateway apply -f shop.yaml --node east/node1",
-		Args:    cobra.NoArgs,
-		RunE: e.WithClient(func(cmd *cobra.Command, c *api.Client, _ []string) error {
-			manifests, err := e.ReadFile(file.name)
-			if err != nil {
-				return err
-			}
-			results, err := c.ApplyGatewayObjects(cmd.Context(), manifests, file.namespace)
-			return printGatewayResults(e, results, err)
-		}),
 	}
-	file.flags(cmd)
+	manifests.NewApply(e, cmd, manifest.Gateways)
 	return cmd
 }
 
 func newGatewayDeleteCommand(e *cli.Env) *cobra.Command {
-	var file gatewayFile
 	cmd := &cobra.Command{
-		Use:     "delete (-f FILE | KIND/[NAMESPACE/]NAME)",
-		Short:   "Delete Gateways, routes and Ingresses in a cluster without Kubernetes",
-		Example: "  clustermesh gateway delete -f shop.yaml\n  clustermesh gateway delete httproute/shop/cart",
-		Args:    cobra.MaximumNArgs(1),
-		RunE: e.WithClient(func(cmd *cobra.Command, c *api.Client, args []string) error {
-			if (len(args) == 0) == (file.name == "") {
-				return cli.UsageError("name an object or a file, but not both")
-			}
-			if file.name == "" {
-				results, err := c.DeleteGatewayObject(cmd.Context(), args[0], file.namespace)
-				return printGatewayResults(e, results, err)
-			}
-			manifests, err := e.ReadFile(file.name)
-			if err != nil {
-				return err
-			}
-			results, err := c.DeleteGatewayObjects(cmd.Context(), manifests, file.namespace)
-			return printGatewayResults(e, results, err)
-		}),
+		Use:               "delete (-f FILE | KIND/[NAMESPACE/]NAME)",
+		Short:             "Delete Gateways, routes and Ingresses in a cluster without Kubernetes",
+		Example:           "  clustermesh gateway delete -f shop.yaml\n  clustermesh gateway delete httproute/shop/cart",
+		ValidArgsFunction: cobra.NoFileCompletions,
 	}
-	file.flags(cmd)
-	return cmd
-}
 
-func printGatewayResults(e *cli.Env, results []api.GatewayObject, err error) error {
-	for _, r := range results {
-		fmt.Fprintln(e.Out, render.Printable(r.String()), render.Printable(r.Action))
-		for _, problem := range r.Problems {
-			e.Warnf("%s: %s", render.Printable(r.String()), render.Printable(problem))
-		}
-	}
-	return err
+	var change *manifests.Change
+	change = manifests.NewDelete(e, cmd, manifest.Gateways, func(ctx context.Context, c *api.Client, name string) ([]manifests.Result, error) {
+		return manifests.OfGateways(c.DeleteGatewayObject(ctx, name, change.Namespace))
+	})
+	return cmd
 }

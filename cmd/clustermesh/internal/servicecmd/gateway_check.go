@@ -11,6 +11,7 @@ import (
 	"causeway/cmd/clustermesh/internal/render"
 	"causeway/k8s"
 	"causeway/k8s/gatewaycheck"
+	"causeway/k8s/manifestfile"
 	"causeway/k8s/objects"
 	"causeway/k8s/precheck"
 
@@ -29,20 +30,21 @@ func newGatewayCheckCommand(e *cli.Env) *cobra.Command {
 	o := gatewayCheckOptions{format: render.FormatTable}
 	cmd := &cobra.Command{
 		Use:   "check",
-		Short: "Report whether existing Ingresses and Envoy configurations would work",
-		Long: `Report what Causeway would do with each Ingress, whatever its present class, and with each
-CiliumEnvoyConfig and CiliumClusterwideEnvoyConfig. It reads a cluster or files, changes
-nothing, and needs no installation. The verdicts are:
+		Short: "Report whether existing Ingresses, Gateways and routes would work",
+		Long: `Report what Causeway would do with each Ingress, Gateway and route, whatever its present class,
+and with each CiliumEnvoyConfig and CiliumClusterwideEnvoyConfig. It names the other controllers'
+objects that attach to them. It reads a cluster or files, changes nothing, and needs no
+installation. The verdicts are:
 
   works    no setting is lost
   differs  it is served, but a setting is lost or approximated
   ignored  an Envoy configuration or a RoutePolicy would have no effect
   closed   some or all of its requests would fail, for example under a network policy
-  exposed  it would lose an access control of ingress-nginx's ConfigMap or of a RoutePolicy
+  exposed  it would lose an access control, such as another controller's policy
 
-Services, Secrets and ConfigMaps that are not in the files, or that you may not read, are
-assumed to be valid. The exit code is 1 if an object is closed, exposed or ignored, or if
-a manifest is malformed.`,
+Services, Secrets, ConfigMaps and parent Gateways that are not in the files, or that you may not
+read, are assumed to be valid. The exit code is 1 if an object is closed, exposed or ignored, if
+a manifest is malformed, or if there is nothing to check.`,
 		Example: `  clustermesh gateway check --context east -A
   clustermesh gateway check -f manifests/ --strict
   helm template shop ./chart | clustermesh gateway check -f - -o json`,
@@ -83,7 +85,9 @@ a manifest is malformed.`,
 
 func checkGateways(e *cli.Env, cmd *cobra.Command, o *gatewayCheckOptions) (*gatewaycheck.Report, error) {
 	if len(o.files) > 0 {
-		return gatewaycheck.Files(o.files, e.In, o.namespace)
+		return cli.Work(cmd.Context(), &e.Console, func(progress func(string)) (*gatewaycheck.Report, error) {
+			return gatewaycheck.Files(cmd.Context(), o.files, manifestfile.Options{Stdin: e.Stdin(), Progress: progress}, o.namespace)
+		})
 	}
 	kubeconfig, _ := cmd.Flags().GetString("kubeconfig")
 	reader, err := newReader(kubeconfig, e.Context)
@@ -94,7 +98,10 @@ func checkGateways(e *cli.Env, cmd *cobra.Command, o *gatewayCheckOptions) (*gat
 	if namespace == "" && !o.allNamespaces {
 		namespace = k8s.ContextNamespace(kubeconfig, e.Context)
 	}
-	return gatewaycheck.Cluster(cmd.Context(), reader, namespace)
+	return cli.Work(cmd.Context(), &e.Console, func(progress func(string)) (*gatewaycheck.Report, error) {
+		progress("checking the cluster's objects")
+		return gatewaycheck.Cluster(cmd.Context(), reader, namespace)
+	})
 }
 
 func rejectFilesWithContext(cmd *cobra.Command, _ []string) error {
@@ -153,7 +160,7 @@ func printGatewayCheck(p *render.Printer, r *gatewaycheck.Report) {
 	if len(r.Errors) > 0 {
 		counts = append(counts, p.Paint(render.Red, fmt.Sprintf("not checked %d", len(r.Errors))))
 	}
-	p.Printf("\nSummary: %s\n", cmp.Or(strings.Join(counts, ", "), "no Ingress or Envoy configuration found"))
+	p.Printf("\nSummary: %s\n", cmp.Or(strings.Join(counts, ", "), "nothing was checked: found no Ingress, Gateway, route or Envoy configuration"))
 }
 
 func printOnlyGrants(p *render.Printer, r *gatewaycheck.Report) error {

@@ -13,6 +13,7 @@ import (
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/render"
 	"causeway/k8s"
+	"causeway/k8s/manifestfile"
 	"causeway/k8s/migrate"
 
 	"github.com/spf13/cobra"
@@ -102,14 +103,19 @@ func (o *migrateCheckOptions) parseFileFlags(cmd *cobra.Command) error {
 
 func (o *migrateCheckOptions) check(e *cli.Env, cmd *cobra.Command) (*migrate.Report, error) {
 	if len(o.files) > 0 {
-		return migrate.Files(o.files, e.In, o.Options)
+		return cli.Work(cmd.Context(), &e.Console, func(progress func(string)) (*migrate.Report, error) {
+			return migrate.Files(cmd.Context(), o.files, manifestfile.Options{Stdin: e.Stdin(), Progress: progress}, o.Options)
+		})
 	}
 	kubeconfig, _ := cmd.Flags().GetString("kubeconfig")
 	reader, err := newReader(kubeconfig, e.Context)
 	if err != nil {
 		return nil, err
 	}
-	return migrate.Cluster(cmd.Context(), reader, o.Options)
+	return cli.Work(cmd.Context(), &e.Console, func(progress func(string)) (*migrate.Report, error) {
+		progress("checking the cluster's objects")
+		return migrate.Cluster(cmd.Context(), reader, o.Options)
+	})
 }
 
 func (o *migrateCheckOptions) run(e *cli.Env, cmd *cobra.Command) error {

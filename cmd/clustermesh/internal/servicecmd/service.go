@@ -11,8 +11,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"causeway/cmd/clustermesh/internal/cli"
+	"causeway/cmd/clustermesh/internal/manifests"
 	"causeway/cmd/clustermesh/internal/render"
 	"causeway/internal/phrase"
+	"causeway/internal/spelling"
 	"causeway/k8s/manifest"
 	"causeway/lb"
 	"causeway/observe/api"
@@ -27,6 +29,10 @@ func NewServiceCommand(e *cli.Env) *cobra.Command {
 
 func newServiceListCommand(e *cli.Env) *cobra.Command {
 	var named cli.ServiceRef
+	isNamed := func(s api.Service) bool {
+		return named.Matches(s.Name) || named.Matches(s.ShownName()) || (cli.ServiceRef{Name: named.Literal}).Matches(s.ShownName())
+	}
+
 	cmd := cli.Query[[]api.Service]{
 		Use:   "list",
 		Short: "List Services, merged across clusters",
@@ -39,7 +45,11 @@ in which nodes serve it, the worst first. A warning names the nodes that did not
 		Example:    "  clustermesh service list --node east/node1\n  clustermesh service list cart -n shop --watch",
 		ForCluster: true,
 		Get: func(c *api.Client, ctx context.Context) ([]api.Service, error) {
-			return c.ForService(named.Query()).Services(ctx)
+			services, err := c.ForService(named.Query()).Services(ctx)
+			if err == nil && named != (cli.ServiceRef{}) && !slices.ContainsFunc(services, isNamed) {
+				err = unknownService(ctx, c, named)
+			}
+			return services, err
 		},
 		Watch: func(c *api.Client, ctx context.Context) iter.Seq2[[]api.Service, error] {
 			return c.ForService(named.Query()).WatchServices(ctx)
@@ -56,8 +66,7 @@ in which nodes serve it, the worst first. A warning names the nodes that did not
 				if only.Name == "" {
 					return s.Name.Namespace != only.Namespace
 				}
-				return !named.Matches(s.Name) && !named.Matches(s.ShownName()) &&
-					!(cli.ServiceRef{Name: named.Literal}).Matches(s.ShownName())
+				return !isNamed(s)
 			})
 		},
 	}.Command(e)
@@ -70,6 +79,24 @@ in which nodes serve it, the worst first. A warning names the nodes that did not
 	}
 	cmd.ValidArgsFunction = e.CompleteServices("")
 	return cmd
+}
+
+// unknownService suggests the nearest name.
+func unknownService(ctx context.Context, c *api.Client, wanted cli.ServiceRef) error {
+	services, _ := c.Services(ctx) // Without them, there is no suggestion.
+
+	var names []string
+	qualified := map[string]lb.Name{}
+	for _, s := range services {
+		names = append(names, s.ShownName().Name)
+		qualified[s.ShownName().Name] = s.ShownName()
+	}
+
+	typed := strings.TrimPrefix(wanted.Name.Namespace+"/"+wanted.Name.Name, "/")
+	if nearest := spelling.Nearest(wanted.Name.Name, names); nearest != "" {
+		return fmt.Errorf("there is no Service %s: did you mean %s?", typed, qualified[nearest])
+	}
+	return fmt.Errorf("there is no Service %s: clustermesh service list shows all", typed)
 }
 
 func printServices(p *render.Printer, services []api.Service, wide bool) {
@@ -277,15 +304,14 @@ func worstStatus(f api.Frontend, backends []api.Backend) api.RowStatus {
 }
 
 func newServiceApplyCommand(e *cli.Env) *cobra.Command {
-	var file string
 	cmd := &cobra.Command{
 		Use:   "apply -f FILE",
 		Short: "Apply Services in a cluster without Kubernetes",
-		Long: `Apply Service manifests in a cluster without Kubernetes. If any Service is rejected,
-none is applied.
+		Long: `Apply Services in a cluster without Kubernetes. If any is rejected, none is applied.
 
-A Service's EndpointSlices or Endpoints must be in the same file, and replace its
-previous ones; see docs/use/share.md#external-backends.
+A Service's EndpointSlices or Endpoints must be applied with it, and replace its
+previous ones; see docs/use/share.md#external-backends. A ServiceExport makes its
+Service global. Other kinds are skipped.
 
 The selector matches this cluster's pods. Unless clusterIPs is set, one IP is allocated,
 or one per family if ipFamilyPolicy is PreferDualStack or RequireDualStack.
@@ -299,46 +325,9 @@ Common annotations (see docs/use/annotations.md):
   service.cilium.io/lb-l7: enabled     balance requests instead of connections`,
 		Example: `  clustermesh service apply -f shop.yaml
   clustermesh service apply --node east/node1 -f - < shop.yaml`,
-		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			manifests, err := e.ReadFile(file)
-			if err != nil {
-				return err
-			}
-			c, err := e.Client(cmd)
-			if err != nil {
-				return err
-			}
-			defer c.Close()
-			results, err := c.ApplyServices(cmd.Context(), manifests)
-			if err != nil {
-				return err
-			}
-			for _, r := range results {
-				fmt.Fprintf(e.Out, "service %s %s%s\n", r.Service, r.Action, addressSuffix(r.ClusterIPs))
-				for _, m := range r.Mistakes {
-					e.Warnf("service %s: %s", r.Service, render.Printable(m.Message))
-				}
-			}
-			// The agent has accepted the file, so an error here is version skew.
-			declared, _ := manifest.ParseServices(manifests)
-			for _, d := range declared {
-				for _, warning := range d.Warnings {
-					e.Warnf("service %s: %s", d.Name, warning)
-				}
-			}
-			return nil
-		},
 	}
-	cmd.Flags().StringVarP(&file, "filename", "f", "", "manifest `FILE`, or - for stdin")
+	manifests.NewApply(e, cmd, manifest.Services)
 	return cmd
-}
-
-func addressSuffix(ips []string) string {
-	if len(ips) == 0 {
-		return ""
-	}
-	return " at " + strings.Join(ips, ", ")
 }
 
 // withService adds -n to a command whose argument is a Service, and sets its RunE.
@@ -372,19 +361,31 @@ func withService(e *cli.Env, cmd *cobra.Command, run func(*cobra.Command, *api.C
 
 func newServiceDeleteCommand(e *cli.Env) *cobra.Command {
 	cmd := &cobra.Command{
-		Use:               "delete SERVICE",
+		Use:               "delete (SERVICE | -f FILE)",
 		Short:             "Delete a Service from this cluster",
 		Long:              "Delete a Service from this cluster. Other clusters keep their own definitions of it.",
-		Example:           "  clustermesh service delete default/shop --node east/node1",
-		Args:              cobra.ExactArgs(1),
+		Example:           "  clustermesh service delete default/shop --node east/node1\n  clustermesh service delete -f shop.yaml",
 		ValidArgsFunction: e.CompleteServices(""),
 	}
-	withService(e, cmd, func(cmd *cobra.Command, c *api.Client, name lb.Name) error {
-		if err := c.DeleteService(cmd.Context(), name.Namespace, name.Name); err != nil {
-			return err
+
+	var change *manifests.Change
+	var ref cli.ServiceRef
+	cmd.PreRunE = func(_ *cobra.Command, args []string) (err error) {
+		if len(args) > 0 {
+			ref, err = cli.ParseService(args[0], change.Namespace)
 		}
-		fmt.Fprintf(e.Out, "service %s deleted\n", name)
-		return nil
+		return err
+	}
+
+	change = manifests.NewDelete(e, cmd, manifest.Services, func(ctx context.Context, c *api.Client, _ string) ([]manifests.Result, error) {
+		name, err := ref.Resolve(ctx, c)
+		if err != nil {
+			return nil, err
+		}
+		if err := c.DeleteService(ctx, name.Namespace, name.Name); err != nil {
+			return nil, err
+		}
+		return manifests.OfServices([]api.ServiceResult{{Service: name, Action: "deleted"}}, nil)
 	})
 	return cmd
 }

@@ -30,6 +30,7 @@ func (f *encryptionFlag) Set(s string) error {
 // for all, CLUSTER=MODE for one.
 type encryptionsFlag struct{ o *testbed.Options }
 
+func (encryptionsFlag) Repeatable()      {}
 func (f encryptionsFlag) Type() string   { return "[CLUSTER=]all|inter-cluster|off" }
 func (f encryptionsFlag) String() string { return string(identity.EncryptAll) }
 func (f encryptionsFlag) Set(s string) error {
@@ -58,6 +59,7 @@ func (f encryptionsFlag) Set(s string) error {
 // CLUSTER=NETWORK for one.
 type networksFlag struct{ o *testbed.Options }
 
+func (networksFlag) Repeatable()      {}
 func (f networksFlag) Type() string   { return "[CLUSTER=]MODE" }
 func (f networksFlag) String() string { return string(testbed.NetworkCNI) }
 func (f networksFlag) Set(s string) error {

@@ -22,6 +22,7 @@ func natFlags(cmd *cobra.Command, o *testbed.Options) {
 // natFlag is the value of --nat: MODE for all clusters, CLUSTER=MODE for one.
 type natFlag struct{ o *testbed.Options }
 
+func (natFlag) Repeatable()      {}
 func (f natFlag) Type() string   { return "[CLUSTER=]MODE" }
 func (f natFlag) String() string { return "" }
 func (f natFlag) Set(s string) error {

@@ -27,6 +27,7 @@ const maxDepth = 40
 func (l *loader) deployAll() (all []*object) {
 	reach := map[*file]map[*file]bool{}
 	for _, f := range l.inputs {
+		l.progress("following %s", f.path)
 		d := deployment{loader: l, reached: map[*file]bool{}, dry: true}
 		d.deployFile(f)
 		reach[f] = d.reached
@@ -50,6 +51,7 @@ func (l *loader) deployAll() (all []*object) {
 
 	for _, f := range l.inputs {
 		if !deployed[f] {
+			l.progress("applying the patches of %s", f.path)
 			d := deployment{loader: l, reached: map[*file]bool{}}
 			all = append(all, d.deployFile(f)...)
 		}
@@ -116,6 +118,7 @@ func (d *deployment) deployedBy(o *object) (all []*object) {
 
 	for _, child := range all {
 		child.route = slices.Concat(o.route, []string{o.name()}, child.route)
+		child.deployedBy = slices.Insert(child.deployedBy, 0, o.Source())
 		child.problem = cmp.Or(child.problem, o.problem)
 	}
 	return all

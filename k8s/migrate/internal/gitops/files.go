@@ -2,6 +2,7 @@ package gitops
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -11,10 +12,10 @@ import (
 	"slices"
 	"strings"
 
+	"causeway/internal/yamlfile"
 	"causeway/k8s/migrate/internal/lazy"
 	"causeway/k8s/migrate/internal/placeholder"
 	"causeway/k8s/migrate/internal/settings"
-	"causeway/k8s/precheck"
 )
 
 // relevant matches the text of the documents that could change a verdict. A directory
@@ -26,6 +27,8 @@ const stdinName = "stdin"
 
 type loader struct {
 	Options
+	// ctx is that of Find.
+	ctx context.Context
 	// inputs has the files of the paths, in order, and dirs the paths that are directories.
 	inputs []*file
 	dirs   []string
@@ -52,8 +55,14 @@ type file struct {
 	docs   []node
 }
 
-func newLoader(o Options) *loader {
-	return &loader{Options: o, files: map[string]*file{}, links: map[string]bool{}, patched: map[string]patchResult{}}
+func newLoader(ctx context.Context, o Options) *loader {
+	return &loader{Options: o, ctx: ctx, files: map[string]*file{}, links: map[string]bool{}, patched: map[string]patchResult{}}
+}
+
+func (l *loader) progress(format string, args ...any) {
+	if l.Progress != nil {
+		l.Progress(fmt.Sprintf(format, args...))
+	}
 }
 
 var (
@@ -65,9 +74,9 @@ var (
 	pipelineName = lazy.Regexp(`^\.(github|gitlab|gitea|forgejo|circleci|woodpecker|drone|taskfiles)\b`)
 )
 
-func (l *loader) addPath(path string, stdin io.Reader) error {
+func (l *loader) addPath(path string) error {
 	if path == "-" {
-		data, err := io.ReadAll(stdin)
+		data, err := yamlfile.ReadAll(l.Stdin, stdinName, yamlfile.Large.Bytes)
 		f := newFile(stdinName, data)
 		f.named = true
 		// A pipe may have several files, in Helm's order.
@@ -183,8 +192,9 @@ func absolute(path string) string {
 func (l *loader) read(path string) (*file, error) {
 	key := absolute(path)
 	if l.files[key] == nil {
-		data, err := os.ReadFile(path)
-		if err != nil {
+		l.progress("reading %s", path)
+		data, err := yamlfile.ReadFile(path, yamlfile.Large.Bytes)
+		if err = cmp.Or(l.ctx.Err(), err); err != nil {
 			return nil, err
 		}
 		l.files[key] = newFile(filepath.Clean(path), data)
@@ -194,7 +204,7 @@ func (l *loader) read(path string) (*file, error) {
 
 func newFile(path string, data []byte) *file {
 	name := filepath.Base(path)
-	f := &file{path: path, text: precheck.DecodeText(data)}
+	f := &file{path: path, text: yamlfile.Text(data)}
 	f.script = strings.HasPrefix(f.text, "#!/") || (scriptName().MatchString(name) && !strings.Contains(name, ".yaml"))
 	if f.script {
 		return f
@@ -298,6 +308,8 @@ type object struct {
 	namespace string
 	// route has the components of the paths that led to the object, outermost first.
 	route []string
+	// deployedBy has the places of the objects on that route.
+	deployedBy []string
 	// deployer is the Flux Kustomization that applies it.
 	deployer *object
 	// entries has the files from which a ConfigMap or a Secret was generated, by key.

@@ -17,23 +17,29 @@ package gitops
 
 import (
 	"cmp"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"reflect"
 	"slices"
+	"strings"
 
 	"helm.sh/helm/v3/pkg/strvals"
 
 	"causeway/internal/cilium"
 	"causeway/internal/shell"
+	"causeway/k8s/manifestfile"
 	"causeway/k8s/migrate/internal/placeholder"
-	"causeway/k8s/precheck"
 )
 
 // Options has what the user adds to the files.
 type Options struct {
+	// Stdin is read for the path "-". Progress, if set, is told what is being done.
+	Stdin    io.Reader
+	Progress func(string)
+
 	// Set has the arguments of Helm's --set, which override all other values.
 	Set []string
 	// Variables has values for ${NAME}, which override those in the files.
@@ -67,11 +73,13 @@ type Installation struct {
 
 // Object is a Kubernetes object.
 type Object struct {
-	precheck.Item
+	manifestfile.Item
 	// Locate returns the place of a field by its dotted path.
 	Locate func(path string) string
 	// Render is a command that would fill in its placeholders, or "".
 	Render string
+	// DeployedBy names the kustomizations and applications that lead to it, outermost first.
+	DeployedBy string
 }
 
 // Problem is input that could change a verdict, and was not read.
@@ -94,7 +102,7 @@ const (
 // CI systems and .taskfiles. Values may be under "cilium". Two documents in one values file must
 // not disagree, because Helm 3 reads only the first. Of kustomize's helmCharts, it reads
 // valuesFile, valuesInline and additionalValuesFiles, in that order.
-func Find(paths []string, stdin io.Reader, o Options) ([]Installation, error) {
+func Find(ctx context.Context, paths []string, o Options) ([]Installation, error) {
 	for _, arg := range o.Set {
 		values, err := strvals.Parse(arg)
 		if err != nil {
@@ -105,17 +113,20 @@ func Find(paths []string, stdin io.Reader, o Options) ([]Installation, error) {
 		}
 	}
 
-	l := newLoader(o)
+	l := newLoader(ctx, o)
 	for _, path := range paths {
-		if err := l.addPath(path, stdin); err != nil {
+		if err := l.addPath(path); err != nil {
 			return nil, err
 		}
 	}
 
 	objects := l.deployAll()
+	l.progress("looking for Cilium in %d documents", len(objects))
 	anchors := l.findAnchors(objects)
+
 	var all []Installation
-	for _, a := range anchors {
+	for i, a := range anchors {
+		l.progress("reading installation %d of %d", i+1, len(anchors))
 		own := slices.DeleteFunc(slices.Clone(objects), func(o *object) bool { return !a.owns(o, anchors) })
 		in := l.install(a, own)
 		if others := len(objects) - len(own); others > 0 {
@@ -148,6 +159,10 @@ func (l *loader) findAnchors(objects []*object) (anchors []*anchor) {
 				continue
 			}
 			o.file.declares = true
+			if runsNoAgent(r.values) {
+				o.note = o.Source() + " " + noAgentNote
+				continue
+			}
 			complete = complete && len(r.problems) == 0
 			anchors = append(anchors, &anchor{
 				route: slices.Concat(o.route, []string{r.name}),
@@ -176,6 +191,10 @@ func (l *loader) findAnchors(objects []*object) (anchors []*anchor) {
 	}
 	return anchors
 }
+
+const noAgentNote = "runs no agent, as for the preflight check, so it is not an installation"
+
+func runsNoAgent(values tree) bool { return values["agent"] == false || values["agent"] == "false" }
 
 func isConfig(o *object) bool { return o.kind() == "ConfigMap" && o.name() == cilium.ConfigName }
 
@@ -211,6 +230,9 @@ func (l *loader) install(a *anchor, objects []*object) Installation {
 	}
 	for _, arg := range l.Set {
 		r.set(arg, node{source: "--set"})
+	}
+	if runsNoAgent(r.values) {
+		r.failWith(helmGetValues, node{source: r.locate("agent")}, "the release %s: check the values of the one that does", noAgentNote)
 	}
 
 	in := Installation{
@@ -253,7 +275,8 @@ func (s *scope) export(o *object) Object {
 	text, _ := json.Marshal(fields) // It came from JSON.
 	exported := Object{
 		Source: n.Source(), APIVersion: n.Get("apiVersion").Text(), Kind: o.kind(),
-		JSON: text, Named: o.named, Encrypted: fields["sops"] != nil,
+		DeployedBy: strings.Join(o.deployedBy, " through "),
+		JSON:       text, Named: o.named, Encrypted: fields["sops"] != nil,
 		Locate: func(path string) string { return n.Get(path).Source() },
 	}
 	if dir := s.chartOfTemplate(o.file); dir != "" {

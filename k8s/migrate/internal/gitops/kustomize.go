@@ -76,6 +76,7 @@ func (d *deployment) kustomize(f *file, inherited []*object) []*object {
 	for _, o := range added {
 		if o.file != f {
 			o.route = slices.Concat(f.newObject(node{}).route, o.route)
+			o.deployedBy = slices.Insert(o.deployedBy, 0, f.path)
 		}
 	}
 
@@ -84,12 +85,52 @@ func (d *deployment) kustomize(f *file, inherited []*object) []*object {
 	objects = k.patch(k.addComponents(objects))
 
 	setNamespace(objects, k.spec.Get("namespace").Text())
+	k.transform(objects)
 	for _, field := range []string{"namePrefix", "nameSuffix", "labels", "commonLabels", "commonAnnotations"} {
 		for _, o := range objects {
 			o.relabeled = o.relabeled || k.spec.Get(field).Data != nil
 		}
 	}
 	return objects
+}
+
+// transform applies those built-in transformers that a field of a kustomization stands for too.
+func (k overlay) transform(objects []*object) {
+	for _, entry := range k.spec.Get("transformers").Items() {
+		docs := entry.Embedded()
+		if f := k.open(beside(k.dir, entry.Text())); f != nil {
+			k.reached[f] = true
+			docs = f.docs
+		}
+
+		for _, doc := range docs {
+			kind := doc.Get("kind").Text()
+			isBuiltIn := doc.Get("apiVersion").Text() == "builtin"
+
+			switch {
+			case isBuiltIn && kind == "NamespaceTransformer":
+				applyNamespace(doc, objects)
+			case isBuiltIn && relabels().MatchString(kind) && !relevant().MatchString(doc.Text()):
+				for _, o := range objects {
+					o.relabeled = true
+				}
+			default:
+				k.taint(objects, entry, "the check does not run the transformer "+cmp.Or(kind, entry.Text()))
+			}
+		}
+	}
+}
+
+// relabels matches the transformers that change no setting.
+var relabels = lazy.Regexp(`^(Label|Annotations|Prefix|Suffix|PrefixSuffix|Hash|ImageTag|ReplicaCount|SortOrder)Transformer$`)
+
+func applyNamespace(transformer node, objects []*object) {
+	namespace := transformer.Get("metadata.namespace").Text()
+	for _, o := range objects {
+		if transformer.Get("unsetOnly").Data != true || o.effectiveNamespace() == "" {
+			o.namespace = cmp.Or(namespace, o.namespace)
+		}
+	}
 }
 
 func isRemote(path string) bool {

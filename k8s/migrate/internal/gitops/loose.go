@@ -157,7 +157,12 @@ func (s *scope) candidates() (all []candidate) {
 			all = append(all, entryCandidates(o)...)
 		}
 		isTalosConfig := o.Get("machine").Data != nil
-		if o.named || !isLoose(o) || o.Get("apiVersion").Data != nil || isTalosConfig || installsCilium().MatchString(o.Text()) {
+		if o.named || !isLoose(o) || o.Get("apiVersion").Data != nil || isTalosConfig {
+			continue
+		}
+
+		// The words of such a command also occur in the chart's default values.
+		if installsCilium().MatchString(o.Text()) && settings.Resemble(o.Fields()) != settings.Certain {
 			continue
 		}
 
@@ -172,6 +177,8 @@ func (s *scope) candidates() (all []candidate) {
 		}
 
 		switch {
+		case runsNoAgent(values.Fields()):
+			o.note = o.Source() + " " + noAgentNote
 		case chart != "" && absolute(o.file.path) == absolute(filepath.Join(chart, "values.yaml")):
 		case chart == "" && s.chartFile(o.file.dir()) != nil:
 			// It is another chart's.

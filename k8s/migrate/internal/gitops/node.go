@@ -14,9 +14,9 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"causeway/internal/yamlfile"
 	"causeway/k8s/migrate/internal/placeholder"
 	"causeway/k8s/migrate/internal/settings"
-	"causeway/k8s/precheck"
 )
 
 type tree = map[string]any
@@ -64,7 +64,8 @@ type document struct {
 // a malformed one as a node whose Data is an error.
 func parse(file string, line int, text string) (all []node) {
 	var earlier tree
-	for _, d := range precheck.SplitDocuments(placeholder.Mask(text)) {
+	budget := yamlfile.NewBudget(yamlfile.Large)
+	for d := range yamlfile.Split(placeholder.Mask(text)) {
 		d.Line += line - 1
 		doc := &document{file: file, line: d.Line, text: d.Text}
 		doc.positions = sync.OnceValue(func() *yaml.Node {
@@ -75,13 +76,22 @@ func parse(file string, line int, text string) (all []node) {
 			return root.Content[0]
 		})
 
-		values, err := d.ToJSON(relevant().MatchString(d.Text))
+		values, err := d.Values(budget)
+		if len(values) == 1 && values[0].JSON[0] == '"' && relevant().MatchString(d.Text) {
+			values = nil
+			err = errors.New("it is not a YAML mapping: check the spaces after colons")
+		}
 		if err != nil {
 			all = append(all, node{Data: err, doc: doc})
 		}
+		if budget.IsSpent() {
+			doc.text = text // What is left may matter.
+			break
+		}
+
 		for _, value := range values {
 			var data any
-			_ = json.Unmarshal(value, &data) // A number that is too large becomes null.
+			_ = json.Unmarshal(value.JSON, &data) // A number that is too large becomes null.
 			n := node{Data: placeholder.Settle(data), doc: doc, earlier: earlier}
 			all = append(all, n)
 			if fields := n.Fields(); fields["kind"] == nil {

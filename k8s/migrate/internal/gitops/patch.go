@@ -40,10 +40,6 @@ type patch struct {
 // patch applies all that changes objects in an overlay. If that fails, it marks those
 // that would have been changed.
 func (k overlay) patch(objects []*object) []*object {
-	for _, entry := range k.spec.Get("transformers").Items() {
-		k.taint(objects, entry, "the check does not run the transformer "+entry.Text())
-	}
-
 	var selected, problems []*object
 	if annotations := k.spec.Get("commonAnnotations"); relevant().MatchString(annotations.Text()) {
 		problems = append(problems, k.file.newProblem(k.commandFor(objects), "%s: the check does not add commonAnnotations", annotations.Source()))
@@ -283,7 +279,7 @@ func (k overlay) build(objects, selected []*object, changes tree) (map[int]tree,
 	key := string(kustomization) + resources.String()
 	result, done := k.patched[key]
 	if !done {
-		result.output, result.err = runKustomize(kustomization, resources.Bytes())
+		result.output, result.err = runKustomize(k.ctx, kustomization, resources.Bytes())
 		k.patched[key] = result
 	}
 
@@ -322,17 +318,7 @@ type patchResult struct {
 }
 
 // runKustomize builds a kustomization whose only resource is objects.yaml.
-func runKustomize(kustomization, objects []byte) (string, error) {
-	program := "kustomize"
-	verb := "build"
-	if _, err := exec.LookPath(program); err != nil {
-		program = "kubectl"
-		verb = "kustomize"
-	}
-	if _, err := exec.LookPath(program); err != nil {
-		return "", errors.New("neither kustomize nor kubectl is installed")
-	}
-
+func runKustomize(ctx context.Context, kustomization, objects []byte) (string, error) {
 	dir, err := os.MkdirTemp("", "causeway-check-")
 	if err != nil {
 		return "", err
@@ -345,15 +331,18 @@ func runKustomize(kustomization, objects []byte) (string, error) {
 		return "", err
 	}
 
-	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, program, verb, dir)
+	cmd := exec.CommandContext(ctx, "kubectl", "kustomize", dir)
 	// Some wrappers of kubectl ask the current cluster for its version.
 	cmd.Env = append(os.Environ(), "KUBECONFIG="+os.DevNull)
 	output, err := cmd.Output()
+	if errors.Is(err, exec.ErrNotFound) {
+		return "", errors.New("that needs kubectl: install it")
+	}
 	if err != nil {
 		// Its message can quote an object, which may be a Secret.
-		return "", fmt.Errorf("%s %s has failed", program, verb)
+		return "", errors.New("kubectl kustomize has failed")
 	}
 	return string(output), nil
 }

@@ -12,9 +12,9 @@ import (
 
 	"sigs.k8s.io/yaml"
 
+	"causeway/internal/yamlfile"
 	"causeway/k8s/migrate/internal/lazy"
 	"causeway/k8s/migrate/internal/placeholder"
-	"causeway/k8s/precheck"
 )
 
 // A scope resolves references and variables among the objects of one cluster.
@@ -101,7 +101,7 @@ func (o *object) entry(key string) node {
 	if err != nil {
 		return node{Data: placeholder.Hide("<invalid base64>"), source: n.Source()}
 	}
-	return node{Data: placeholder.Mask(precheck.DecodeText(decoded)), source: n.Source()}
+	return node{Data: placeholder.Mask(yamlfile.Text(decoded)), source: n.Source()}
 }
 
 // addEntry merges the values in a key of a ConfigMap or a Secret.

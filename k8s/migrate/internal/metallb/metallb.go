@@ -15,6 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 	strictjson "sigs.k8s.io/json"
 
+	"causeway/internal/yamlfile"
 	"causeway/k8s/precheck"
 	"causeway/lb/routing"
 )
@@ -138,7 +139,7 @@ func decodeAll[T any](t *translation, kind string) (all []decoded[T]) {
 			err = unknown[0]
 		}
 		if err != nil && o.Spec != nil {
-			t.report(o.ID, "", "spec: %s", precheck.DescribeJSONError(err))
+			t.report(o.ID, "", "spec: %s", yamlfile.Describe(err))
 		} else {
 			all = append(all, d)
 		}

@@ -66,6 +66,9 @@ func annotation(s corev1.Service, name string) string {
 	return cmp.Or(s.Annotations["lbipam.cilium.io/"+name], s.Annotations["io.cilium/lb-ipam-"+name])
 }
 
+// RequestedIPs returns those that a Service asks Cilium for, or "".
+func RequestedIPs(s corev1.Service) string { return annotation(s, "ips") }
+
 func sharesAddress(s corev1.Service) bool { return annotation(s, "sharing-key") != "" }
 
 // assigned returns a Service's present addresses from the pools.
@@ -88,14 +91,20 @@ func (t *translation) patchService(s corev1.Service, ownPool bool) {
 	if class != "" {
 		t.report(idOf(s), precheck.Closed, "It would get no address: create it without the loadBalancerClass %s", class)
 	}
-	if len(t.Resources) == 0 {
-		return
-	}
+
 	request := "metallb.io/loadBalancerIPs"
 	if ownPool {
 		request = "causeway.io/load-balancer-ips"
 	}
-	ips := cmp.Or(annotation(s, "ips"), strings.Join(t.assigned(s), ","))
+	if s.Kind == routing.KindGateway && RequestedIPs(s) != "" {
+		t.report(idOf(s), precheck.Differs, "Only Cilium honors lbipam.cilium.io/ips, so it would get another IP: "+
+			"put %s: %s in spec.infrastructure.annotations", request, RequestedIPs(s))
+	}
+	if len(t.Resources) == 0 {
+		return
+	}
+
+	ips := cmp.Or(RequestedIPs(s), strings.Join(t.assigned(s), ","))
 	if s.Labels[gatewayKey] != "" || s.Labels[ingressKey] != "" {
 		if ips != "" {
 			t.report(idOf(s), precheck.Differs, "Cilium has generated it. To keep its address, give the Gateway's "+

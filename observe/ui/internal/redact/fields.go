@@ -62,7 +62,7 @@ var classes = sync.OnceValue(func() map[reflect.Type]class {
 		of[api.RowStatus]():      {"Error", "*"},
 		of[lb.Name]():            {"Namespace Name", ""},
 		of[lb.Service]():         {"Cluster Name Global Shared ClusterIPs ExternalIPs Ports Selector Annotations", "*"},
-		of[lb.ServicePort]():     {"Name Protocol Port TargetPort NodePort AppProtocol", "*"},
+		of[lb.ServicePort]():     {"Name Protocol Port TargetPort TargetName NodePort AppProtocol", "*"},
 		of[lb.Frontend]():        {"FrontendKey ServicePort Cluster Affinity Split", "*"},
 		of[lb.FrontendKey]():     {"Address Port Protocol Outside", "*"},
 		of[lb.PortKey]():         {"NodeLocal", "*"},

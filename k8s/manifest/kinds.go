@@ -1,0 +1,147 @@
+package manifest
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"maps"
+	"path"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+
+	"causeway/internal/kinds"
+	"causeway/internal/spelling"
+	"causeway/k8s/manifestfile"
+	"causeway/lb/routing"
+)
+
+// This file decides which objects are applied, which are skipped, and which must not be skipped.
+
+// Some of the kinds.
+const (
+	KindSecret    = "Secret"
+	KindGrant     = "ReferenceGrant"
+	KindExport    = "ServiceExport"
+	kindNamespace = "Namespace"
+	kindEndpoints = "Endpoints"
+	kindSlice     = "EndpointSlice"
+)
+
+type kind struct {
+	kinds.Kind
+	parts Parts
+}
+
+// supported has the kinds that can be applied, by name.
+var supported = sync.OnceValue(func() map[string]kind {
+	all := map[string]kind{}
+	add := func(part Parts, list ...kinds.Kind) {
+		for _, k := range list {
+			all[k.Name] = kind{k, all[k.Name].parts | part}
+		}
+	}
+
+	add(Gateways, kinds.For(kinds.File)...)
+	add(Policies, kinds.For(kinds.Policy)...)
+	add(Policies, kinds.Named(kindNamespace), kinds.Named(KindSecret), kinds.Named(KindGrant))
+	add(Services, kinds.Named(routing.KindService), kinds.Named(kindSlice), kinds.Named(KindExport),
+		kinds.Kind{Name: kindEndpoints, Versions: []string{"v1"}})
+	return all
+})
+
+// KindsOf returns the names of some parts' kinds, in order.
+func KindsOf(parts Parts) []string {
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(supported())), func(name string) bool {
+		return supported()[name].parts&parts == 0
+	})
+}
+
+// foreignControl matches the kinds with which other software restricts access.
+var foreignControl = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`NetworkPolicy$|Auth(orization|entication)?Policy$|^(Peer|Request)Authentication$|` +
+		`^SecurityPolicy$|^ServerAuthorization$`)
+})
+
+// kindOf returns a kind without parts for an object that can be skipped. A misspelled kind is an
+// error, because skipping it could drop a policy.
+func kindOf(it manifestfile.Item) (kind, error) {
+	group, _, hasGroup := strings.Cut(it.APIVersion, "/")
+	if !hasGroup {
+		group = ""
+	}
+
+	k, known := supported()[it.Kind]
+	isVersion := func(version string) bool { return path.Join(k.Group, version) == it.APIVersion }
+	switch {
+	case group == "kustomize.config.k8s.io" || strings.EqualFold(stem(it.File()), "kustomization") && group == "":
+		return k, fmt.Errorf("a kustomization changes the objects beside it: use kubectl kustomize %s | clustermesh ... -f -",
+			filepath.Dir(it.File()))
+	case it.Kind == "":
+		return k, errors.New("it has no kind: add one, or remove the document")
+	case known && slices.ContainsFunc(slices.Concat(k.Versions, k.FileVersions), isVersion):
+		return k, nil
+	case known && (isBuiltIn(group) || spelling.Nearest(group, []string{k.Group}) != ""):
+		return k, fmt.Errorf("apiVersion: %.80q is not supported: use %s", it.APIVersion, k.APIVersion())
+	}
+
+	nearest := spelling.Nearest(it.Kind, KindsOf(All))
+	isOtherKind := slices.ContainsFunc(kinds.All, func(k kinds.Kind) bool { return k.Name == it.Kind })
+	switch {
+	case nearest != "" && !isOtherKind && (isBuiltIn(group) || group == supported()[nearest].Group):
+		return k, fmt.Errorf("kind: %.80q is not known: did you mean %s?", it.Kind, nearest)
+	case foreignControl().MatchString(it.Kind):
+		return k, fmt.Errorf("this kind of %.80s is not supported, and skipping it would drop an access control: "+
+			"rewrite it as a NetworkPolicy, a CiliumNetworkPolicy or a RoutePolicy, or remove it", group)
+	}
+	return kind{}, nil
+}
+
+// isBuiltIn reports whether no CRD can have a group.
+func isBuiltIn(group string) bool { return !strings.Contains(group, ".") }
+
+func stem(file string) string { return strings.TrimSuffix(filepath.Base(file), filepath.Ext(file)) }
+
+// resemblesObject tells an object that lacks its kind from another program's settings.
+func resemblesObject(it manifestfile.Item) bool {
+	has := func(key string) bool { return bytes.Contains(it.JSON, []byte(`"`+key+`"`)) }
+	return (has("metadata") && (has("apiVersion") || has("spec"))) || strings.EqualFold(stem(it.File()), "kustomization")
+}
+
+// skipWorkloadSettings skips the Secrets and ConfigMaps that only the input's workloads name, so
+// that an application's passwords are not stored. A certificate may be for an earlier Gateway.
+func skipWorkloadSettings(objects []*Object) {
+	isSettings := func(o *Object) bool { return o.Parts != 0 && (o.Kind == KindSecret || o.Kind == "ConfigMap") }
+	if !slices.ContainsFunc(objects, isSettings) {
+		return
+	}
+
+	ofWorkloads := map[string]bool{}
+	ofOthers := map[string]bool{}
+	for _, o := range objects {
+		switch {
+		case o.Parts == 0:
+			addNames(ofWorkloads, o.Pod())
+		case o.Parts != Services && !isSettings(o):
+			addNames(ofOthers, o.JSON)
+		}
+	}
+
+	for _, o := range objects {
+		hasCertificate := bytes.Contains(o.JSON, []byte(`"tls.crt"`)) || bytes.Contains(o.JSON, []byte(`"ca.crt"`))
+		if isSettings(o) && ofWorkloads[o.ID.Name] && !ofOthers[o.ID.Name] && !hasCertificate {
+			o.Parts = 0
+			o.Why = "only workloads refer to it"
+		}
+	}
+}
+
+// addNames adds each word of a text that could be an object's name.
+func addNames(names map[string]bool, text []byte) {
+	separates := func(r rune) bool { return (r < 'a' || r > 'z') && (r < '0' || r > '9') && r != '-' && r != '.' }
+	for name := range bytes.FieldsFuncSeq(text, separates) {
+		names[string(name)] = true
+	}
+}

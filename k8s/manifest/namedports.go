@@ -1,0 +1,114 @@
+package manifest
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/labels"
+
+	"causeway/identity"
+	"causeway/lb"
+	"causeway/policy"
+)
+
+// This file finds the numbers of named target ports in the input's workloads. Nodes prefer the
+// label of each pod, and use these numbers for the pods that lack it.
+
+// podTemplate has what a Service needs of a workload.
+type podTemplate struct {
+	Metadata struct {
+		Labels map[string]string `json:"labels"`
+	} `json:"metadata"`
+	Spec struct {
+		Containers     []container `json:"containers"`
+		InitContainers []container `json:"initContainers,omitempty"`
+	} `json:"spec"`
+
+	of *Object
+}
+
+type container struct {
+	Ports []corev1.ContainerPort `json:"ports"`
+}
+
+// podTemplates has the templates with named ports, by their namespaces and by each of their labels.
+type podTemplates map[[3]string][]*podTemplate
+
+func (p *parser) podTemplates() podTemplates {
+	all := podTemplates{}
+	for _, o := range p.Skipped {
+		t := &podTemplate{of: o}
+		if p.Parts&Services == 0 || o.Parts != 0 || json.Unmarshal(o.Pod(), t) != nil {
+			continue
+		}
+
+		o.ID.Namespace = cmp.Or(o.ID.Namespace, p.Namespace, corev1.NamespaceDefault)
+		for key, value := range t.Metadata.Labels {
+			at := [3]string{o.ID.Namespace, key, value}
+			all[at] = append(all[at], t)
+		}
+	}
+	return all
+}
+
+func (all podTemplates) selectedBy(s *lb.Service) []*podTemplate {
+	selector := labels.SelectorFromSet(s.Selector)
+	for key, value := range s.Selector { // Any label narrows the search.
+		return slices.DeleteFunc(slices.Clone(all[[3]string{s.Name.Namespace, key, value}]), func(t *podTemplate) bool {
+			return !selector.Matches(labels.Set(t.Metadata.Labels))
+		})
+	}
+	return nil
+}
+
+// resolvePorts gives each named port the number on which the selected workloads agree.
+func (all podTemplates) resolvePorts(d *Declaration) {
+	for i := range d.Ports {
+		port := &d.Ports[i]
+		if port.TargetName == "" || len(d.Selector) == 0 {
+			continue
+		}
+
+		var numbers []int32
+		for _, t := range all.selectedBy(&d.Service) {
+			t.of.resolvesPort = true
+			numbers = append(numbers, t.numberOf(port))
+		}
+
+		numbers = slices.Compact(numbers)
+		if len(numbers) == 1 && numbers[0] > 0 && numbers[0] < 1<<16 {
+			port.TargetPort = uint16(numbers[0])
+			continue
+		}
+		d.Warnings = append(d.Warnings, fmt.Sprintf(
+			"targetPort %s is a name, so only pods with a label such as %s%[1]s=%[3]s serve port %d",
+			port.TargetName, identity.PortLabels, policy.PortValue(string(port.Protocol), 8080), port.Port))
+	}
+}
+
+// numberOf returns 0 if the pods lack the port.
+func (t *podTemplate) numberOf(port *lb.ServicePort) int32 {
+	for _, c := range slices.Concat(t.Spec.Containers, t.Spec.InitContainers) {
+		for _, p := range c.Ports {
+			if p.Name == port.TargetName && string(cmp.Or(p.Protocol, corev1.ProtocolTCP)) == string(port.Protocol) {
+				return p.ContainerPort
+			}
+		}
+	}
+	return 0
+}
+
+// portsOnly returns a workload as a Pod that has only its labels and ports.
+func (o *Object) portsOnly() []byte {
+	var t podTemplate
+	_ = json.Unmarshal(o.Pod(), &t) // It has been decoded before.
+
+	text, _ := json.Marshal(map[string]any{
+		"apiVersion": "v1", "kind": "Pod", "spec": t.Spec,
+		"metadata": map[string]any{"namespace": o.ID.Namespace, "labels": t.Metadata.Labels},
+	})
+	return text
+}
