@@ -29,6 +29,9 @@ func (c *Config) check() error {
 	if c.Cluster.Name == "" {
 		return errors.New("cluster.name is required: set it to this cluster's name, such as east")
 	}
+	if err := validate.Name("cluster.name", c.Cluster.Name); err != nil {
+		return err
+	}
 
 	info := c.info(cmp.Or(c.Cluster.ConfiguredID, 1)) // An ID that is not configured is determined later.
 	if err := identity.CheckCluster(info); err != nil {

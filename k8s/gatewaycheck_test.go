@@ -124,4 +124,32 @@ func TestGatewayCheck(t *testing.T) {
 		`"assumed":[{"kind":"Secret","namespace":"shop","name":"users"}]`, "You may not read some Secrets",
 		"Other namespaces' Ingresses are not visible", "ConfigMap was not found")
 	expect(check(apitest.GuestToken, ""), "check one with --namespace")
+
+	s.CreateAll(t, lenientCRD("httproutes", "HTTPRoute", "gateway.networking.k8s.io")+lenientCRD("gateways", "Gateway", "gateway.networking.k8s.io")+
+		lenientCRD("securitypolicies", "SecurityPolicy", "gateway.envoyproxy.io")+routesOfAnotherController)
+	expect(check(apitest.AdminToken, "default"), "edge=works guarded=exposed open=works orphan=closed", "SecurityPolicy default/login")
 }
+
+func lenientCRD(plural, kind, group string) string {
+	return fmt.Sprintf(`---
+{apiVersion: apiextensions.k8s.io/v1, kind: CustomResourceDefinition,
+ metadata: {name: %[1]s.%[3]s, annotations: {api-approved.kubernetes.io: unapproved}},
+ spec: {group: %[3]s, scope: Namespaced, names: {plural: %[1]s, kind: %[2]s}, versions: [{name: v1, served: true, storage: true,
+   schema: {openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}}}]}}
+`, plural, kind, group)
+}
+
+const routesOfAnotherController = `---
+{apiVersion: gateway.networking.k8s.io/v1, kind: Gateway, metadata: {name: edge, namespace: default},
+ spec: {gatewayClassName: eg, listeners: [{name: http, port: 80, protocol: HTTP}]}}
+---
+{apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute, metadata: {name: guarded, namespace: default}, spec: {parentRefs: [{name: edge}]}}
+---
+{apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute, metadata: {name: orphan, namespace: default}, spec: {parentRefs: [{name: gone}]}}
+---
+{apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute, metadata: {name: open, namespace: default},
+ spec: {parentRefs: [{name: edge}], hostnames: [a.test], rules: [{filters: [{type: RequestRedirect, requestRedirect: {scheme: https}}]}]}}
+---
+{apiVersion: gateway.envoyproxy.io/v1, kind: SecurityPolicy, metadata: {name: login, namespace: default},
+ spec: {targetRefs: [{kind: HTTPRoute, name: guarded}]}}
+`

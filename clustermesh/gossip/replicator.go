@@ -130,7 +130,8 @@ func (r *replicator) handlePull(pool string, request pull) {
 func inBatches(deltas []Delta) (batches [][]Delta) {
 	const overhead = 200
 
-	first, size := 0, 0
+	first := 0
+	size := 0
 	for i, d := range deltas {
 		size += len(d.Value) + overhead
 		if i > first && (size > maxPullResponse || d.messageType() != deltas[first].messageType()) {

@@ -23,7 +23,9 @@ type Document struct {
 func Split(file string) iter.Seq[Document] {
 	return func(yield func(Document) bool) {
 		var d Document
-		start, end, number := 0, 0, 0
+		start := 0
+		end := 0
+		number := 0
 
 		for line := range strings.Lines(file) {
 			number++

@@ -76,7 +76,7 @@ func kindOf(it manifestfile.Item) (kind, error) {
 	k, known := supported()[it.Kind]
 	isVersion := func(version string) bool { return path.Join(k.Group, version) == it.APIVersion }
 	switch {
-	case group == "kustomize.config.k8s.io" || strings.EqualFold(stem(it.File()), "kustomization") && group == "":
+	case group == "kustomize.config.k8s.io" || (strings.EqualFold(stem(it.File()), "kustomization") && group == ""):
 		return k, fmt.Errorf("a kustomization changes the objects beside it: use kubectl kustomize %s | clustermesh ... -f -",
 			filepath.Dir(it.File()))
 	case it.Kind == "":

@@ -150,7 +150,8 @@ func list(ctx context.Context, path string) (files []string, _ error) {
 	// The separator makes the walk follow a link to a directory.
 	root := path + string(filepath.Separator)
 	err := filepath.WalkDir(root, func(name string, entry fs.DirEntry, err error) error {
-		if err = cmp.Or(ctx.Err(), err); err != nil || name == root {
+		err = cmp.Or(ctx.Err(), err)
+		if err != nil || name == root {
 			return err
 		}
 

@@ -71,7 +71,9 @@ type check struct {
 	// What the objects need of Causeway's values.
 	needsGateway, needsInspection, needsEncryption bool
 	hasL7Policy, hasEnvoyPolicy                    bool
-	addressPool                                    []string
+	// failed has the Errors.
+	failed      map[string]bool
+	addressPool []string
 }
 
 type object struct {
@@ -98,7 +100,7 @@ func (o *object) id() routing.ID {
 func (o *object) subject() subject { return subject{name: o.id().String(), source: o.Source} }
 
 func newCheck(o Options) (*check, error) {
-	c := &check{options: o, objects: map[routing.ID]*object{}, peers: map[string][]string{}}
+	c := &check{options: o, objects: map[routing.ID]*object{}, failed: map[string]bool{}, peers: map[string][]string{}}
 	c.Alongside = &Plan{Files: map[string]string{}}
 	c.Replace = &Plan{Files: map[string]string{}}
 	c.version = parseVersion(o.CiliumVersion)
@@ -124,7 +126,8 @@ func (c *check) all(kinds ...string) (found []*object) {
 
 func (c *check) fail(of subject, problem string) {
 	text := strings.Join(slices.DeleteFunc([]string{of.source, of.name, problem}, func(s string) bool { return s == "" }), ": ")
-	if !slices.Contains(c.Errors, text) {
+	if !c.failed[text] {
+		c.failed[text] = true
 		c.Errors = append(c.Errors, text)
 	}
 }

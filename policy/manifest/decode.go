@@ -81,7 +81,11 @@ func (r *reader) wrongType(at string, err error) {
 		reflect.Slice:  "a list",
 	}[mismatch.Type.Kind()]
 	got := map[string]string{"array": "list", "object": "map", "bool": "boolean"}[mismatch.Value]
-	r.reject(at, "want %s, not a %.80s", cmp.Or(want, "a map"), cmp.Or(got, mismatch.Value))
+	remedy := ""
+	if want == "a string" && (mismatch.Value == "bool" || mismatch.Value == "number") {
+		remedy = ": put it in quotes"
+	}
+	r.reject(at, "want %s, not a %.80s%s", cmp.Or(want, "a map"), cmp.Or(got, mismatch.Value), remedy)
 }
 
 // correctTypos rejects the keys that are one typo away from exactly one field of t,

@@ -60,7 +60,7 @@ func TestApplicationAppliesAsItIs(t *testing.T) {
 	b.pod(testbed.PodSpec{
 		Cluster: "west", Node: "node2", Name: "other", ReadyPort: 9090,
 		Labels:  map[string]string{"app": "shop", identity.PortLabels + "http": "TCP-9090"},
-		Command: []string{"clustermesh", "testbed", "serve", "--name", "other", "--port", "9090"},
+		Command: []string{"clustermesh", "testbed", "serve", "--name", "other", "--listen", ":9090"},
 	})
 
 	b.command("east/node1", "clustermesh", "apply", "-f", dir, "--dry-run")

@@ -84,7 +84,8 @@ func (p *plan) stored(ctx context.Context, name lb.Name) (entry kvstore.Entry, s
 	key := lb.ServiceKey(p.Cluster.Name, name)
 	entry, known := p.entries[key]
 	if !known && !p.isListed {
-		if entry, err = p.Store.Get(ctx, key); err != nil && !errors.Is(err, kvstore.ErrNotFound) {
+		entry, err = p.Store.Get(ctx, key)
+		if err != nil && !errors.Is(err, kvstore.ErrNotFound) {
 			return entry, service, err
 		}
 		if p.entries != nil {

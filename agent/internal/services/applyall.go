@@ -63,9 +63,11 @@ func (p *plan) fill(ctx context.Context, set *manifest.Set, deleting bool) error
 		p.isListed = true
 	}
 
-	declare, export := p.declare, p.export
+	declare := p.declare
+	export := p.export
 	if deleting {
-		declare, export = p.undeclare, p.unexport
+		declare = p.undeclare
+		export = p.unexport
 	}
 
 	inInput := map[lb.Name]bool{}

@@ -124,7 +124,8 @@ func (s *Declarer) Delete(ctx context.Context, name lb.Name) error {
 			return err
 		}
 
-		if err = p.commit(ctx); !errors.Is(err, kvstore.ErrConflict) {
+		err = p.commit(ctx)
+		if !errors.Is(err, kvstore.ErrConflict) {
 			return err
 		}
 	}

@@ -207,6 +207,7 @@ func (s *Server) CreateAll(t *testing.T, text string, paths ...string) {
 		var o metav1.PartialObjectMetadata
 		_ = json.Unmarshal(it.JSON, &o)
 		resource, _ := meta.UnsafeGuessKindToResource(schema.FromAPIVersionAndKind(it.APIVersion, it.Kind))
+		resource.Resource = strings.Replace(resource.Resource, "gatewaies", "gateways", 1)
 		root := strings.Replace("/apis/"+it.APIVersion, "/apis/v1", "/api/v1", 1)
 		// A new CRD takes a moment to be served.
 		testenv.Succeeds(t, "creating "+it.Kind+" "+o.Name, func() error {

@@ -53,6 +53,8 @@ type file struct {
 	// script is set if it is no YAML or JSON.
 	script bool
 	docs   []node
+	// found caches commands.
+	found *commands
 }
 
 func newLoader(ctx context.Context, o Options) *loader {
@@ -442,7 +444,7 @@ func (f *file) malformed(n node) *object {
 	switch {
 	case !mayMatter:
 		return f.newNote("%s was skipped: %v", n.Source(), n.Err())
-	case installsCilium().MatchString(f.text) && !embeddedKind().MatchString(f.text):
+	case f.commands().installs != nil && !embeddedKind().MatchString(f.text):
 		return f.newProblem(helmGetValues, "%s: %s", f.path, scriptAdvice)
 	case n.doc != nil && placeholder.In(n.doc.text):
 		return f.newProblem(helmGetValues, "%s: it is a template that must be rendered first", n.Source())

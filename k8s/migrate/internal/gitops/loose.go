@@ -82,7 +82,7 @@ func (r *release) addNamed(named []*object) {
 			r.failWith("", o.node, "the object has no kind")
 		case fits || own.form == umbrellaChart:
 			own.addDocument(values, o)
-		case installsCilium().MatchString(o.file.text):
+		case o.file.commands().installs != nil:
 			r.fail(node{source: o.file.path}, scriptAdvice)
 		case strings.Contains(o.Text(), "cilium"):
 			r.failWith(getConfig, o.node, "it is neither a Kubernetes object nor Cilium's Helm values")

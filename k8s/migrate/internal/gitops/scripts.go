@@ -44,22 +44,27 @@ var (
 // checkScripts reports what the cluster's scripts add to values files that were found
 // in a directory. It returns the place of a command that enables ClusterMesh, or "".
 func (r *release) checkScripts(loose bool) (meshCommand string) {
-	var seen []*file
+	seen := map[*file]bool{}
 	for _, o := range r.objects {
 		f := o.file
 		// Taskfiles, playbooks and Jobs have commands too.
-		if slices.Contains(seen, f) || f.consumed || slices.Contains(r.files, f) || !strings.Contains(f.text, "cilium") {
+		if seen[f] || f.consumed || slices.Contains(r.files, f) {
 			continue
 		}
-		seen = append(seen, f)
+		seen[f] = true
 
-		text := withoutComments(f.text)
+		found := f.commands()
+		text := found.text
+		if text == "" {
+			continue
+		}
+
 		place := func(offset int) string { return fmt.Sprintf("%s:%d", f.path, 1+strings.Count(text[:offset], "\n")) }
-		if at := enablesMesh().FindStringIndex(text); at != nil {
+		if at := found.enablesMesh; at != nil {
 			meshCommand = place(at[0])
 		}
 
-		at := installsCilium().FindStringIndex(text)
+		at := found.installs
 		switch {
 		case at == nil && f.script && !f.named && loose && r.values != nil && mayInstall().MatchString(text):
 			r.checkOverrides(text, place)
@@ -75,6 +80,27 @@ func (r *release) checkScripts(loose bool) (meshCommand string) {
 		}
 	}
 	return meshCommand
+}
+
+// commands says where a file runs Cilium's CLI or Helm.
+type commands struct {
+	// text has no comments. It is empty if the file does not mention Cilium.
+	text                  string
+	installs, enablesMesh []int
+}
+
+// commands searches the file once, although each document and installation asks.
+func (f *file) commands() *commands {
+	if f.found != nil {
+		return f.found
+	}
+
+	f.found = new(commands)
+	if strings.Contains(f.text, "cilium") {
+		text := withoutComments(f.text)
+		*f.found = commands{text, installsCilium().FindStringIndex(text), enablesMesh().FindStringIndex(text)}
+	}
+	return f.found
 }
 
 var commentLine = lazy.Regexp(`(?m)^[ \t]*(#|//).*$`)
