@@ -16,20 +16,11 @@ import (
 // maxKey is Kubernetes' limit for a Secret.
 const maxKey = 1 << 20
 
-// Key is a Secret or a ReferenceGrant, as TLS inspection stores it.
-type Key struct {
-	policy.Ref
-	Value []byte
-}
-
-// InspectionRoot can be deleted like a Secret, but not applied or referred to.
-var InspectionRoot = policy.Ref{Kind: KindSecret, Namespace: "causeway", Name: inspection.RootName}
-
-func parseKey(o *Object) (k Key, err error) {
+func parseKey(o *Object) (k inspection.Applied, err error) {
 	k.Ref = policy.Ref{Kind: o.Kind, Namespace: o.ID.Namespace, Name: o.ID.Name}
 
 	switch {
-	case k.Ref == InspectionRoot:
+	case k.Ref == inspection.RootRef:
 		return k, errors.New("that name is reserved for the inspection root: choose another")
 	case o.Kind == KindSecret:
 		k.Value, err = parseSecret(o.JSON)

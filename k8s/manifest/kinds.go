@@ -16,14 +16,15 @@ import (
 	"causeway/internal/spelling"
 	"causeway/k8s/manifestfile"
 	"causeway/lb/routing"
+	"causeway/policy/inspection"
 )
 
 // This file decides which objects are applied, which are skipped, and which must not be skipped.
 
 // Some of the kinds.
 const (
-	KindSecret    = "Secret"
-	KindGrant     = "ReferenceGrant"
+	KindSecret    = inspection.KindSecret
+	KindGrant     = inspection.KindGrant
 	KindExport    = "ServiceExport"
 	kindNamespace = "Namespace"
 	kindEndpoints = "Endpoints"

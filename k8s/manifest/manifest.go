@@ -20,6 +20,7 @@ import (
 	"causeway/lb/gateway"
 	"causeway/lb/routing"
 	"causeway/policy"
+	"causeway/policy/inspection"
 )
 
 // Parts is a set of the stores that hold objects.
@@ -51,7 +52,7 @@ type Set struct {
 	// Exports names the Services of the ServiceExports.
 	Exports  []lb.Name
 	Policies []policy.Document
-	Keys     []Key
+	Keys     []inspection.Applied
 	Gateway  []gateway.Object
 
 	// Objects has all of those as the input has them, and Skipped the rest of the input.

@@ -9,7 +9,6 @@ import (
 	"strings"
 	"time"
 
-	"causeway/k8s/manifest"
 	"causeway/kvstore"
 	"causeway/observe/api"
 	"causeway/policy"
@@ -42,8 +41,8 @@ func (s *Store) Watch(ctx context.Context, changed func()) {
 
 // Secret implements inspection.Objects.
 func (s *Store) Secret(ctx context.Context, namespace, name string) (map[string][]byte, error) {
-	ref := policy.Ref{Kind: manifest.KindSecret, Namespace: namespace, Name: name}
-	if ref == manifest.InspectionRoot {
+	ref := policy.Ref{Kind: inspection.KindSecret, Namespace: namespace, Name: name}
+	if ref == inspection.RootRef {
 		return nil, inspection.Rejection("policies cannot use the inspection root")
 	}
 	return s.items(ctx, ref)
@@ -63,7 +62,7 @@ func (s *Store) items(ctx context.Context, ref policy.Ref) (items map[string][]b
 
 // Grants implements inspection.Objects.
 func (s *Store) Grants(ctx context.Context, namespace string) (all []inspection.Grant, err error) {
-	entries, err := s.Etcd.List(ctx, Prefix+manifest.KindGrant+"/"+namespace+"/")
+	entries, err := s.Etcd.List(ctx, Prefix+inspection.KindGrant+"/"+namespace+"/")
 	for _, entry := range entries {
 		var g inspection.Grant
 		if json.Unmarshal(entry.Value, &g) == nil {
@@ -75,10 +74,10 @@ func (s *Store) Grants(ctx context.Context, namespace string) (all []inspection.
 
 // Root implements inspection.Objects.
 func (s *Store) Root(ctx context.Context) (*inspection.Root, error) {
-	items, err := s.items(ctx, manifest.InspectionRoot)
+	items, err := s.items(ctx, inspection.RootRef)
 	if errors.Is(err, inspection.ErrNotFound) {
 		if err = s.createRoot(ctx); err == nil {
-			items, err = s.items(ctx, manifest.InspectionRoot)
+			items, err = s.items(ctx, inspection.RootRef)
 		}
 	}
 	if err != nil {
@@ -96,7 +95,7 @@ func (s *Store) createRoot(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	name := Prefix + manifest.InspectionRoot.Path()
+	name := Prefix + inspection.RootRef.Path()
 	err = s.Etcd.Txn(ctx, []kvstore.Condition{{Key: name}}, []kvstore.Op{{Kind: kvstore.OpPut, Key: name, Value: value}})
 	if errors.Is(err, kvstore.ErrConflict) {
 		return nil // Another node was first.
@@ -106,7 +105,7 @@ func (s *Store) createRoot(ctx context.Context) error {
 
 // Apply stores objects, or with dryRun only compares them.
 func (s *Store) Apply(
-	ctx context.Context, objects []manifest.Key, dryRun bool,
+	ctx context.Context, objects []inspection.Applied, dryRun bool,
 ) (results []api.PolicyResult, err error) {
 	for _, o := range objects {
 		action := "configured"
@@ -130,7 +129,7 @@ func (s *Store) Apply(
 }
 
 // Find fails unless all objects exist.
-func (s *Store) Find(ctx context.Context, objects []manifest.Key) error {
+func (s *Store) Find(ctx context.Context, objects []inspection.Applied) error {
 	for _, o := range objects {
 		if _, err := s.Etcd.Get(ctx, Prefix+o.Path()); errors.Is(err, kvstore.ErrNotFound) {
 			return api.Missing("%s not found", o.Ref)
@@ -142,7 +141,7 @@ func (s *Store) Find(ctx context.Context, objects []manifest.Key) error {
 }
 
 // Delete removes objects.
-func (s *Store) Delete(ctx context.Context, objects []manifest.Key) (results []api.PolicyResult, err error) {
+func (s *Store) Delete(ctx context.Context, objects []inspection.Applied) (results []api.PolicyResult, err error) {
 	for _, o := range objects {
 		if err := s.Etcd.Delete(ctx, Prefix+o.Path()); err != nil {
 			return nil, fmt.Errorf("deleting %s: %w", o.Ref, err)
@@ -155,18 +154,18 @@ func (s *Store) Delete(ctx context.Context, objects []manifest.Key) (results []a
 
 // Named returns the object that KIND/[NAMESPACE/]NAME stands for, if the kind is
 // one that a Store holds.
-func Named(name string) (_ manifest.Key, ok bool) {
+func Named(name string) (_ inspection.Applied, ok bool) {
 	kind, rest, _ := strings.Cut(name, "/")
 	namespace, name, qualified := strings.Cut(rest, "/")
 	if !qualified {
 		namespace = "default"
 		name = rest
 	}
-	for _, known := range []string{manifest.KindSecret, manifest.KindGrant} {
+	for _, known := range []string{inspection.KindSecret, inspection.KindGrant} {
 		// In "secret/a", the first part is a policy's namespace.
 		if kind == known || (qualified && strings.EqualFold(kind, known)) {
-			return manifest.Key{Kind: known, Namespace: namespace, Name: name}, true
+			return inspection.Applied{Kind: known, Namespace: namespace, Name: name}, true
 		}
 	}
-	return manifest.Key{}, false
+	return inspection.Applied{}, false
 }

@@ -187,7 +187,8 @@ func (n *network) probe(node *identity.Node, nonce uint64) error {
 // delivers decides whether a probe and its reply arrive.
 func (n *network) delivers(name identity.NodeName) bool {
 	if name != victim || len(n.gaps) == 0 {
-		return n.random.Float64() >= n.loss && n.random.Float64() >= n.loss
+		probeArrives := n.random.Float64() >= n.loss
+		return probeArrives && n.random.Float64() >= n.loss
 	}
 
 	if n.lost < n.gaps[0] {

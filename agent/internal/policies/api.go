@@ -10,6 +10,7 @@ import (
 	"causeway/k8s/manifest"
 	"causeway/observe/api"
 	"causeway/policy"
+	"causeway/policy/inspection"
 )
 
 // Handle registers the local API's policy routes.
@@ -81,7 +82,7 @@ func (p *Policies) deletePolicies(r *http.Request) (any, error) {
 	}
 	if name := r.URL.Query().Get("name"); name != "" && !api.IsDryRun(r) {
 		if key, ok := inspectkeys.Named(name); ok {
-			return p.deleteAll(r.Context(), &manifest.Set{Keys: []manifest.Key{key}})
+			return p.deleteAll(r.Context(), &manifest.Set{Keys: []inspection.Applied{key}})
 		}
 		return p.declared.delete(r.Context(), name)
 	}

@@ -10,10 +10,9 @@ import (
 	"sync"
 	"syscall"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
-
-	"causeway/internal/dev/testenv"
 )
 
 // Listener is a TCP listener whose sockets can be cut off.
@@ -74,10 +73,8 @@ func (l *Listener) set(listener, conns bool) {
 
 	// A filter drops only incoming packets. Data that is not yet acknowledged would be sent
 	// again and again, and that shows a sign of life which no dead node gives.
-	if conns {
-		testenv.Eventually(l.t, "the server's data is acknowledged", func() bool {
-			return !slices.ContainsFunc(l.conns, awaitsAck)
-		})
+	for conns && slices.ContainsFunc(l.conns, awaitsAck) && l.t.Context().Err() == nil {
+		time.Sleep(time.Millisecond)
 	}
 
 	err := filter(l.Listener.(syscall.Conn), listener)
