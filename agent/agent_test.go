@@ -93,7 +93,7 @@ kvstore: {endpoints: ["https://172.29.1.2:2379"], caFile: ca, certFile: cert, ke
 		{"node:", "masquerade: {enabled: false, bpf: true}\nnode:", "bpf has no effect"},
 		{"node:", "masquerade: {enabled: false, exclude: [192.0.2.0/24]}\nnode:", "no effect without masquerading"},
 		{"node:", "masquerade: {exclude: [192.0.2.1/24]}\nnode:", "host bits, write 192.0.2.0/24"},
-		{"node:", "masquerade: {exclude: [192.0.2.0]}\nnode:", "192.0.2.0"},
+		{"node:", "masquerade: {exclude: [192.0.2.0]}\nnode:", "line 3: masquerade.exclude[0] must be a CIDR"},
 		{"}\nnode:", ", chained: true}\nkubernetes: {inCluster: true}\nmasquerade: {enabled: false}\nnode:", ""},
 		{"}\nnode:", ", chained: true}\nkubernetes: {inCluster: true}\nmasquerade: {enabled: true}\nnode:", "primary CNI plugin"},
 		{"node:", "peers: [{name: west}]\nnode:", "peers"},

@@ -181,7 +181,7 @@ func TestPolicies(t *testing.T) {
 		b.want(attempt{visitor, bank, "7003", true})
 		b.waitPrinted("east/node1", "audited at ingress: the pod is isolated by NetworkPolicy default/bank", "policy", "drops")
 		said, _ = b.typed(closed+"\n---\n"+ciliumAbout("teller", "egress: [{toGroups: []}]"), "apply", "-f", "-")
-		b.wantPrinted(said, "document 2", "spec.egress[0].toGroups")
+		b.wantPrinted(said, "stdin:", "CiliumNetworkPolicy default/teller", "spec.egress[0].toGroups")
 		b.want(attempt{visitor, bank, "7003", true})
 		b.apply("east", closed)
 		b.want(attempt{visitor, bank, "7003", false})
