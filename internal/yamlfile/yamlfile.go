@@ -31,7 +31,7 @@ var (
 	// Large is for what a command reads on its user's machine.
 	Large = Limits{Bytes: 32 << 20, Values: 2_000_000, Entries: 200_000}
 	// Small is for what an agent reads, and for settings.
-	Small = Limits{Bytes: 4 << 20, Values: 200_000, Entries: 40_000}
+	Small = Limits{Bytes: 4 << 20, Values: 200_000, Entries: 100_000}
 )
 
 // ReadFile returns the content of a file that has at most limit bytes.

@@ -69,8 +69,8 @@ func TestLimitsApplyBeforeTheWork(t *testing.T) {
 		"an alias of itself":        {"a: &a [*a]\n", "aliases expand"},
 		"deep YAML":                 {"a: " + strings.Repeat("[", 9000) + strings.Repeat("]", 9000), "nested deeper"},
 		"deep JSON":                 {strings.Repeat("[", 9000) + strings.Repeat("]", 9000), "nested deeper"},
-		"endless nesting":           {strings.Repeat("[", 3<<20), "more than 40000"},
-		"long YAML":                 {"a: [" + strings.Repeat("a,", 1<<20) + "]", "more than 40000"},
+		"endless nesting":           {strings.Repeat("[", 3<<20), "more than 100000"},
+		"long YAML":                 {"a: [" + strings.Repeat("a,", 1<<20) + "]", "more than 100000"},
 		"long JSON":                 {"[" + strings.Repeat("{},", 1<<20) + "{}]", "200000 values"},
 		"too many bytes":            {strings.Repeat("#", 4<<20+1), "limit of 4 MiB"},
 	} {

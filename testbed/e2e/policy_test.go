@@ -200,7 +200,7 @@ func TestPolicies(t *testing.T) {
 			b.wantPrinted(said, step[1])
 		}
 		said, _ := b.typed(written("NetworkPolicy", "bank, namespace: web", "podSelector: {}"), "apply", "-f", "-", "-n", "shop")
-		b.wantPrinted(said, `NetworkPolicy web/bank is not in namespace "shop"`)
+		b.wantPrinted(said, `NetworkPolicy web/bank: metadata.namespace is not "shop"`)
 	})
 	b.part("rules that find no room close the pod", func(b policyBed) {
 		var peers, ports []string
