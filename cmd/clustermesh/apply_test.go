@@ -38,6 +38,7 @@ func TestApplyAndDelete(t *testing.T) {
 		"POST /v1/services": serviceCreated, "POST /v1/services/dry-run": serviceCreated,
 		"POST /v1/policies": denyCreated, "POST /v1/policies/dry-run": denyCreated, "GET /v1/policies": "{}",
 		"DELETE /v1/services/default/shop": "",
+		"DELETE /v1/services":              `[{"service":{"namespace":"default","name":"shop"},"action":"deleted"}]`,
 		"DELETE /v1/services/dry-run":      strings.Replace(serviceCreated, "created", "deleted", 1),
 		"DELETE /v1/policies/dry-run":      strings.Replace(denyCreated, "created", api.NotFound, 1),
 	})
@@ -51,7 +52,8 @@ func TestApplyAndDelete(t *testing.T) {
 		{"apply --dry-run" + deny, "NetworkPolicy default/deny created (dry run)\n", "", "/v1/policies/dry-run"},
 		{"apply" + deny + " -f " + manifestFile(t, strings.Replace(serviceYAML, "80", `"80"`, 1)), "", "shop.yaml:1: Service default/shop: spec.ports[0].port", ""},
 		{"gateway apply" + service, "", "none of the kinds", ""},
-		{"delete" + service + deny, "", "NetworkPolicy default/deny does not exist", "/v1/services/dry-run /v1/policies/dry-run"},
+		{"delete" + deny, "", "NetworkPolicy default/deny does not exist", "/v1/policies/dry-run"},
+		{"delete" + service + deny, "service default/shop deleted\n", "deny does not exist", "/v1/services/dry-run /v1/policies/dry-run /v1/services"},
 		{"service delete default/shop", "service default/shop deleted\n", "", "/v1/services/default/shop"},
 	} {
 		a.Requests = nil

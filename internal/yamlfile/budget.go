@@ -3,7 +3,9 @@ package yamlfile
 import (
 	"bytes"
 	"encoding/json/jsontext"
+	"errors"
 	"strings"
+	"unicode"
 
 	"go.yaml.in/yaml/v3"
 )
@@ -45,11 +47,22 @@ func (b *Budget) admit(s *source) error {
 		return errorAt(s.Line, `the document has more than %d lines and items: split it with "---", or use JSON`,
 			b.limits.Entries)
 	}
-	if !strings.Contains(s.Text, "&") || !strings.Contains(s.Text, "*") {
+
+	// A mapping that begins in the first column cannot end before the document does.
+	mayEndEarly := !unicode.IsLetter(rune(s.Text[0]))
+	if !mayEndEarly && (!strings.Contains(s.Text, "&") || !strings.Contains(s.Text, "*")) {
 		return nil
 	}
 
 	root, err := s.parse()
+	if errors.Is(err, errTrailing) {
+		last := root
+		for node := range nodesOf(root) {
+			last = node
+		}
+		return errorAt(s.lineOf(last), `the document ends after this line, but more text follows: check the indentation `+
+			`and JSON's commas, or put a line with "---" between two objects`)
+	}
 	if err != nil {
 		return s.explainSyntax(err)
 	}

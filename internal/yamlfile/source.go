@@ -3,6 +3,7 @@ package yamlfile
 import (
 	"errors"
 	"fmt"
+	"io"
 	"iter"
 	"regexp"
 	"strconv"
@@ -23,6 +24,9 @@ func (b *Budget) newSource(d Document) *source {
 	return &source{Document: d, maxEntries: b.limits.Entries}
 }
 
+// errTrailing means that the root node is followed by more text, which the converter would ignore.
+var errTrailing = errors.New("trailing text")
+
 // parse returns the root node. It is empty if the text is malformed or too long.
 func (s *source) parse() (root *yaml.Node, err error) {
 	if s.tree != nil {
@@ -31,11 +35,15 @@ func (s *source) parse() (root *yaml.Node, err error) {
 
 	var document yaml.Node
 	if countEntries(s.Text) <= s.maxEntries {
-		err = yaml.Unmarshal([]byte(s.Text), &document)
+		decoder := yaml.NewDecoder(strings.NewReader(s.Text))
+		err = decoder.Decode(&document)
+		if err == nil && !errors.Is(decoder.Decode(new(yaml.Node)), io.EOF) {
+			err = errTrailing
+		}
 	}
 
 	s.tree = &yaml.Node{Line: 1}
-	if err == nil && len(document.Content) > 0 {
+	if len(document.Content) > 0 {
 		s.tree = document.Content[0]
 	}
 	return s.tree, err

@@ -1,7 +1,6 @@
 package gatewaycheck
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -12,6 +11,7 @@ import (
 	"strings"
 
 	"causeway/internal/kinds"
+	"causeway/k8s/internal/foreign"
 	"causeway/k8s/manifestfile"
 	"causeway/k8s/objects"
 	"causeway/lb/routing"
@@ -19,67 +19,18 @@ import (
 
 // This file names the settings that other controllers attach to Gateways and routes.
 
-// An attachment is another controller's object with targets, such as a SecurityPolicy.
-type attachment struct {
-	id      routing.ID
-	group   string
-	source  string
-	targets []routing.ID
-	// restricts is unset only if the object is known not to restrict access.
-	restricts bool
-}
-
-type targetRef struct{ Group, Kind, Name, Namespace string }
-
-var (
-	// tuningKind matches the kinds that mostly tune a proxy.
-	tuningKind = regexp.MustCompile(`Traffic|Telemetry|Observability|HealthCheck|Settings|LBPolicy|Option$|^XBackend|Session`)
-	// restriction matches the names of access controls, in fields and annotations.
-	restriction = regexp.MustCompile(`(?i)auth[nz]?\b|auth(entic|oriz)|allow-?list|white-?list|deny|block|rate-?limit|connectionLimit|` +
-		`jwt|oidc|\biap\b|waf|security|clientValidation|plugins|middlewares|source-?range`)
-)
-
-// addAttachment ignores the objects that are none. namespace is the default.
+// addAttachment ignores the objects that target nothing. namespace is the default.
 func (c *check) addAttachment(it manifestfile.Item, namespace string) {
-	group, _, _ := strings.Cut(it.APIVersion, "/")
-	isOwn := func(k kinds.Kind) bool { return k.Name == it.Kind && k.Group == group }
-	if !strings.Contains(group, ".") || slices.ContainsFunc(kinds.All, isOwn) {
-		return
-	}
-
-	var o struct {
-		Metadata struct{ Namespace, Name string }
-		Spec     struct {
-			TargetRef                   targetRef
-			TargetRefs, TargetSelectors []targetRef
-		}
-	}
-	var whole struct{ Spec json.RawMessage }
-	_ = json.Unmarshal(it.JSON, &o) // Another API's fields may have other types.
-	_ = json.Unmarshal(it.JSON, &whole)
-
-	a := attachment{
-		id:    routing.ID{Kind: it.Kind, Namespace: cmp.Or(o.Metadata.Namespace, namespace), Name: o.Metadata.Name},
-		group: group, source: it.Source, restricts: !tuningKind.MatchString(it.Kind) || restriction.Match(whole.Spec),
-	}
-	for _, ref := range slices.Concat(o.Spec.TargetRefs, o.Spec.TargetSelectors, []targetRef{o.Spec.TargetRef}) {
-		if slices.Contains(gatewayKinds, ref.Kind) || ref.Kind == kindClass {
-			a.targets = append(a.targets, routing.ID{Kind: ref.Kind, Namespace: cmp.Or(ref.Namespace, a.id.Namespace), Name: ref.Name})
-		} else if ref.Kind == routing.KindService {
-			a.targets = append(a.targets, routing.ID{Kind: ref.Kind, Namespace: a.id.Namespace, Name: ref.Name})
-		}
-	}
-
-	if a.targets != nil {
+	if a, ok := foreign.Recognize(it, namespace); ok && a.Targets != nil {
 		c.attachments = append(c.attachments, a)
 	}
 }
 
-func (a attachment) finding(message string) Finding {
-	if a.restricts {
-		return Finding{Verdict: Exposed, Message: message + ", and may restrict access: replace it with a RoutePolicy"}
+func attachmentFinding(a foreign.Object, message string) Finding {
+	if a.Restricts {
+		return Finding{Verdict: Exposed, Message: message + ", would have no effect, and may restrict access: replace it with a RoutePolicy"}
 	}
-	return Finding{Verdict: Differs, Message: message + ": replace what you need of it with a RoutePolicy"}
+	return Finding{Verdict: Differs, Message: message + ", and would have no effect: replace what you need of it with a RoutePolicy"}
 }
 
 // attachmentFindings returns the findings of the attachments' targets, and a row for each
@@ -94,7 +45,10 @@ func (c *check) attachmentFindings(out outcome) (byTarget map[routing.ID][]Findi
 
 		aliases := []routing.ID{id, {Kind: id.Kind, Namespace: id.Namespace}}
 		for _, backend := range backendsOf(out.routes[id]) {
-			aliases = append(aliases, routing.ID{Kind: routing.KindService, Namespace: backend.Service.Namespace, Name: backend.Service.Name})
+			aliases = append(aliases, serviceID(backend))
+		}
+		for _, imported := range importsOf(c.objects[id]) {
+			aliases = append(aliases, routing.ID{Kind: routing.KindService, Namespace: id.Namespace, Name: imported})
 		}
 		for _, alias := range aliases {
 			targets[alias] = append(targets[alias], id)
@@ -103,34 +57,74 @@ func (c *check) attachmentFindings(out outcome) (byTarget map[routing.ID][]Findi
 
 	byTarget = map[routing.ID][]Finding{}
 	for _, a := range c.attachments {
-		onTarget := a.finding(fmt.Sprintf("%s of %s attaches to it, would have no effect", a.id, a.group))
+		onTarget := attachmentFinding(a, fmt.Sprintf("%s of %s attaches to it", a.ID, a.Group))
 
-		for _, ref := range a.targets {
+		for _, ref := range a.Targets {
+			if ref.Kind == kindServiceImport {
+				ref.Kind = routing.KindService
+			}
 			for _, id := range targets[ref] {
 				if !slices.Contains(byTarget[id], onTarget) {
 					byTarget[id] = append(byTarget[id], onTarget)
 				}
 			}
 
-			isListed := len(rows) > 0 && rows[len(rows)-1].ID == a.id
-			if targets[ref] == nil && ref.Kind != routing.KindService && c.reports(a.id.Namespace) && !isListed {
-				f := a.finding(fmt.Sprintf("it is a kind of %s that attaches to a %s, would have no effect", a.group, ref.Kind))
-				rows = append(rows, Object{ID: a.id, Source: a.source, Findings: []Finding{f}})
+			isListed := len(rows) > 0 && rows[len(rows)-1].ID == a.ID
+			if targets[ref] == nil && ref.Kind != routing.KindService && c.reports(a.ID.Namespace) && !isListed {
+				f := attachmentFinding(a, fmt.Sprintf("it is a kind of %s that attaches to a %s", a.Group, ref.Kind))
+				rows = append(rows, Object{ID: a.ID, Source: a.Source, Findings: []Finding{f}})
 			}
 		}
 	}
 	return byTarget, rows
 }
 
+func serviceID(backend routing.ServicePort) routing.ID {
+	return routing.ID{Kind: routing.KindService, Namespace: backend.Service.Namespace, Name: backend.Service.Name}
+}
+
+// importsOf returns the names of a route's ServiceImports. Its row has only their derived Services.
+func importsOf(o objects.Object) (names []string) {
+	var route struct {
+		Spec struct {
+			Rules []struct{ BackendRefs []struct{ Kind, Name string } }
+		}
+	}
+	text, _ := json.Marshal(o)       // It was decoded from JSON.
+	_ = json.Unmarshal(text, &route) // Other kinds have no rules.
+
+	for _, rule := range route.Spec.Rules {
+		for _, ref := range rule.BackendRefs {
+			if ref.Kind == kindServiceImport {
+				names = append(names, ref.Name)
+			}
+		}
+	}
+	return names
+}
+
+// privateAnnotation matches those that keep a load balancer from the public.
+var privateAnnotation = regexp.MustCompile(`internal$|load-balancer-(type|scheme|internal)|service-type|source-ranges`)
+
 // foreignAnnotations reports those that seem to be another controller's access controls.
 func foreignAnnotations(o objects.Object) (findings []Finding) {
+	id := objects.IDOf(o)
+
 	for _, key := range slices.Sorted(maps.Keys(o.GetAnnotations())) {
 		prefix, name, _ := strings.Cut(key, "/")
-		isOurs := prefix == "causeway.io" || strings.HasSuffix(prefix, "kubernetes.io")
-		if !isOurs && restriction.MatchString(name) {
-			findings = append(findings, Finding{Verdict: Exposed, Message: fmt.Sprintf(
-				"the annotation %s would have no effect, and may restrict access: replace it with a RoutePolicy", key)})
+		remedy := "replace it with a RoutePolicy"
+
+		switch {
+		case prefix == "causeway.io" || prefix == "service.cilium.io":
+			continue
+		case id.Kind == routing.KindGateway && privateAnnotation.MatchString(name):
+			remedy = "put the load balancer's annotations in spec.infrastructure.annotations"
+		case strings.HasSuffix(prefix, "kubernetes.io") || !foreign.NamesRestriction(name):
+			continue
 		}
+
+		findings = append(findings, Finding{Verdict: Exposed, Message: fmt.Sprintf(
+			"the annotation %s of %s would have no effect, and may restrict access: %s", key, id, remedy)})
 	}
 	return findings
 }

@@ -12,6 +12,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 
+	"causeway/k8s/internal/foreign"
 	"causeway/k8s/objects"
 	"causeway/lb/gateway"
 	"causeway/lb/gateway/envoyconfig"
@@ -49,7 +50,7 @@ type check struct {
 	assumed      map[routing.ID][]routing.ID
 	// unlisted has the kinds of which a cluster may have more objects than could be listed.
 	unlisted    map[string]bool
-	attachments []attachment
+	attachments []foreign.Object
 	network     network
 	// fetchPods adds a namespace's pods to the network.
 	fetchPods func(namespace string) error

@@ -222,6 +222,12 @@ func (c *check) judgeGatewayObject(o *Object, out outcome) error {
 		o.Findings = append(o.Findings, c.classFindings(g)...)
 	}
 
+	for _, backend := range backendsOf(out.routes[o.ID]) {
+		if service := c.objects[serviceID(backend)]; service != nil {
+			o.Findings = append(o.Findings, foreignAnnotations(service)...)
+		}
+	}
+
 	denied, err := c.deniedBackends(out.routes[o.ID])
 	o.Findings = slices.Concat(o.Findings, denied, foreignAnnotations(object))
 	return err
@@ -242,7 +248,14 @@ func (c *check) classFindings(g *gatewayv1.Gateway) (findings []Finding) {
 			class.Spec.ParametersRef.Kind, class.Spec.ParametersRef.Name)})
 	}
 
-	if privateClass.MatchString(name) && g.Annotations[gateway.AnnotationSourceRanges] == "" {
+	staysPrivate := g.Annotations[gateway.AnnotationSourceRanges] != ""
+	for key, value := range cmp.Or(g.Spec.Infrastructure, &gatewayv1.GatewayInfrastructure{}).Annotations {
+		setting := strings.ToLower(string(key) + "=" + string(value))
+		staysPrivate = staysPrivate || strings.Contains(setting, "source-ranges=") ||
+			(strings.Contains(setting, "internal") && value != "false")
+	}
+
+	if privateClass.MatchString(name) && !staysPrivate {
 		findings = append(findings, Finding{Verdict: Exposed, Field: "spec.gatewayClassName", Message: fmt.Sprintf(
 			"the class %s seems to be private, but its load balancer would be public. Give the Gateway's infrastructure the "+
 				"annotations of an internal load balancer, or the Gateway %s", name, gateway.AnnotationSourceRanges)})

@@ -48,6 +48,25 @@ func TestGatewayAPI(t *testing.T) {
 			object("Gateway", "edge", "gatewayClassName: gke-l7-rilb, listeners: [{name: http, port: 80, protocol: HTTP}]"),
 			"edge=exposed", "seems to be private",
 		},
+		"a private class with its remedy": {
+			object("Gateway", "edge", "gatewayClassName: internal, listeners: [{name: http, port: 80, protocol: HTTP}], "+
+				`infrastructure: {annotations: {service.beta.kubernetes.io/aws-load-balancer-internal: "true"}}`),
+			"edge=works", "",
+		},
+		"a policy for the Gateway's pods": {
+			edge + "---\n{apiVersion: security.istio.io/v1, kind: AuthorizationPolicy, metadata: {name: p}, " +
+				"spec: {selector: {matchLabels: {gateway.networking.k8s.io/gateway-name: edge}}}}",
+			"edge=exposed", "AuthorizationPolicy shop/p",
+		},
+		"a policy for an imported backend": {
+			object("HTTPRoute", "web", "parentRefs: [{name: edge}], rules: [{backendRefs: [{group: multicluster.x-k8s.io, kind: ServiceImport, name: web, port: 81}]}]") +
+				foreignPolicy("GCPBackendPolicy", "kind: ServiceImport, name: web", "default: {iap: {enabled: true}}"),
+			"web=exposed", "GCPBackendPolicy",
+		},
+		"an annotation of a backend": {
+			web + "---\n{apiVersion: v1, kind: Service, metadata: {name: web, annotations: {konghq.com/plugins: key}}, spec: {ports: [{port: 8080}]}}",
+			"web=exposed", "of Service shop/web",
+		},
 		"a misspelled field": {route("web", "name: edge", "filter: []"), "", "did you mean filters?"},
 		"a misspelled kind":  {object("HTTPRute", "web", "parentRefs: [{name: edge}]"), "", "is not supported"},
 	} {

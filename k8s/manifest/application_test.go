@@ -18,8 +18,8 @@ import (
 var application = []string{
 	`{apiVersion: v1, kind: Namespace, metadata: {name: shop, labels: {team: a}}}`,
 	`{apiVersion: apps/v1, kind: Deployment, metadata: {name: web}, spec: {template: {metadata: {labels: {app: web}},
-	  spec: {containers: [{ports: [{name: http, containerPort: 8080}], envFrom: [{secretRef: {name: password}}]}]}}}}`,
-	`{apiVersion: v1, kind: Secret, metadata: {name: password}, stringData: {a: s3cret}}`,
+	  spec: {containers: [{ports: [{name: http, containerPort: 8080}], envFrom: [{secretRef: {name: web}}]}]}}}}`,
+	`{apiVersion: v1, kind: Secret, metadata: {name: web}, stringData: {a: s3cret}}`,
 	`{apiVersion: v1, kind: Secret, metadata: {name: users}, stringData: {a: b}}`,
 	`{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {selector: {app: web}, ports: [{port: 80, targetPort: http}]}}`,
 	`{apiVersion: multicluster.x-k8s.io/v1alpha1, kind: ServiceExport, metadata: {name: web}}`,
@@ -95,7 +95,7 @@ func TestApplicationFile(t *testing.T) {
 
 	got := strings.Join(received(t, set), "\n")
 	for _, want := range []string{
-		`"skipped Deployment web"`, `"skipped Gateway edge"`, `"skipped Secret password"`, `"name":"users"`,
+		`"skipped Deployment web"`, `"skipped Gateway edge"`, `"skipped Secret web"`, `"name":"users"`,
 		`"name":"web"},"global":true,"shared":true`, `"targetPort":8080,"targetName":"http"`, "192.0.2.1", "192.0.2.2",
 		`"kind":"NetworkPolicy","namespace":"shop","name":"deny"`, `"kind":"HTTPRoute"`,
 	} {
@@ -193,19 +193,24 @@ func TestWhatIsNotSkipped(t *testing.T) {
 	const policy = "apiVersion: networking.k8s.io/v1\nkind: NetworkPolicy\nmetadata:\n  name: deny\nspec:\n  podSelector: {}\n"
 
 	for text, want := range map[string]string{
-		strings.Replace(policy, "NetworkPolicy", "NetworkPolcy", 1):                                       `stdin:2: NetworkPolcy: kind: "NetworkPolcy" is not known: did you mean NetworkPolicy?`,
-		strings.Replace(policy, "k8s.io/", "k8s.oi/", 1):                                                  "use networking.k8s.io/v1",
-		strings.Replace(policy, "networking.k8s.io/v1", "projectcalico.org/v3", 1):                        "skipping it would drop an access control",
-		strings.Replace(policy, "kind: NetworkPolicy\n", "", 1):                                           "it has no kind",
-		strings.Replace(policy, "deny", "${APP}-db", 1):                                                   "stdin:4: NetworkPolicy ${APP}-db: the variable ${APP} is not filled in",
-		strings.Replace(policy, "deny", "deny\n  namespace: other", 1):                                    "omit --namespace",
-		policy + "  podSelector: {matchLabels: {a: b}}\n":                                                 `stdin:7: NetworkPolicy deny: the key "podSelector" is repeated`,
-		policy + "  ingres: []\n":                                                                         "stdin:7: NetworkPolicy shop/deny: spec.ingres",
-		policy + "---\n" + policy + "  ingress: [{}]\n":                                                   "stdin:8: NetworkPolicy shop/deny: it is declared twice, and differently in stdin:1",
-		"{apiVersion: kustomize.config.k8s.io/v1beta1, kind: Kustomization}":                              "use kubectl kustomize",
-		secret + "data: {a: s3cret!}}":                                                                    "data.a must be base64",
-		secret + "stringdta: {a: s3cret}}":                                                                "did you mean stringData?",
-		secret + "stringData: {a: s3cret}, sops: {}}":                                                     "it is encrypted",
+		strings.Replace(policy, "NetworkPolicy", "NetworkPolcy", 1):                                                        `stdin:2: NetworkPolcy: kind: "NetworkPolcy" is not known: did you mean NetworkPolicy?`,
+		strings.Replace(policy, "k8s.io/", "k8s.oi/", 1):                                                                   "use networking.k8s.io/v1",
+		strings.Replace(policy, "networking.k8s.io/v1", "projectcalico.org/v3", 1):                                         "skipping it would drop an access control",
+		strings.Replace(policy, "kind: NetworkPolicy\n", "", 1):                                                            "it has no kind",
+		strings.Replace(policy, "deny", "${APP}-db", 1):                                                                    "stdin:4: NetworkPolicy ${APP}-db: the variable ${APP} is not filled in",
+		strings.Replace(policy, "deny", "deny\n  namespace: other", 1):                                                     "omit --namespace",
+		policy + "  podSelector: {matchLabels: {a: b}}\n":                                                                  `stdin:7: NetworkPolicy deny: the key "podSelector" is repeated`,
+		policy + "  ingres: []\n":                                                                                          "stdin:7: NetworkPolicy shop/deny: spec.ingres",
+		policy + "---\n" + policy + "  ingress: [{}]\n":                                                                    "stdin:8: NetworkPolicy shop/deny: it is declared twice, and differently in stdin:1",
+		"{apiVersion: kustomize.config.k8s.io/v1beta1, kind: Kustomization}":                                               "use kubectl kustomize",
+		strings.Replace(policy, "NetworkPolicy", "NetworkPolicies", 1):                                                     "did you mean NetworkPolicy?",
+		"{apiVersion: gateway.networking.k8s.io/v1, kind: RoutePolicy, metadata: {name: a}}":                               "use causeway.io/v1",
+		"{apiVersion: gateway.kgateway.dev/v1, kind: TrafficPolicy, spec: {targetRefs: [{kind: HTTPRoute}], extAuth: {}}}": "drop an access control",
+		join([]string{application[1], "{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {name: a}, " +
+			"spec: {endpointSelector: {}, ingressDeny: [{toPorts: [{ports: [{port: http}]}]}]}}"}): "denies the port http by name",
+		secret + "data: {a: s3cret!}}":                "data.a must be base64",
+		secret + "stringdta: {a: s3cret}}":            "did you mean stringData?",
+		secret + "stringData: {a: s3cret}, sops: {}}": "it is encrypted",
 		"{apiVersion: gateway.networking.k8s.io/v1, kind: ReferenceGrant, metadata: {name: a}, spec: {}}": "required",
 	} {
 		_, err := parseFiles(t, text, "-")

@@ -14,6 +14,7 @@ import (
 
 	"causeway/internal/kinds"
 	"causeway/internal/spelling"
+	"causeway/k8s/internal/foreign"
 	"causeway/k8s/manifestfile"
 	"causeway/lb/routing"
 	"causeway/policy/inspection"
@@ -60,12 +61,6 @@ func KindsOf(parts Parts) []string {
 	})
 }
 
-// foreignControl matches the kinds with which other software restricts access.
-var foreignControl = sync.OnceValue(func() *regexp.Regexp {
-	return regexp.MustCompile(`NetworkPolicy$|Auth(orization|entication)?Policy$|^(Peer|Request)Authentication$|` +
-		`^SecurityPolicy$|^ServerAuthorization$`)
-})
-
 // kindOf returns a kind without parts for an object that can be skipped. A misspelled kind is an
 // error, because skipping it could drop a policy.
 func kindOf(it manifestfile.Item) (kind, error) {
@@ -84,16 +79,17 @@ func kindOf(it manifestfile.Item) (kind, error) {
 		return k, errors.New("it has no kind: add one, or remove the document")
 	case known && slices.ContainsFunc(slices.Concat(k.Versions, k.FileVersions), isVersion):
 		return k, nil
-	case known && (isBuiltIn(group) || spelling.Nearest(group, []string{k.Group}) != ""):
+	case known && k.Restricts && k.Name != "NetworkPolicy", known && (isBuiltIn(group) || spelling.Nearest(group, []string{k.Group}) != ""):
 		return k, fmt.Errorf("apiVersion: %.80q is not supported: use %s", it.APIVersion, k.APIVersion())
 	}
 
-	nearest := spelling.Nearest(it.Kind, KindsOf(All))
+	nearest := spelling.Nearest(strings.Replace(it.Kind, "Policies", "Policy", 1), KindsOf(All))
+	other, _ := foreign.Recognize(it, "")
 	isOtherKind := slices.ContainsFunc(kinds.All, func(k kinds.Kind) bool { return k.Name == it.Kind })
 	switch {
 	case nearest != "" && !isOtherKind && (isBuiltIn(group) || group == supported()[nearest].Group):
 		return k, fmt.Errorf("kind: %.80q is not known: did you mean %s?", it.Kind, nearest)
-	case foreignControl().MatchString(it.Kind):
+	case other.Restricts:
 		return k, fmt.Errorf("this kind of %.80s is not supported, and skipping it would drop an access control: "+
 			"rewrite it as a NetworkPolicy, a CiliumNetworkPolicy or a RoutePolicy, or remove it", group)
 	}
@@ -111,38 +107,53 @@ func resemblesObject(it manifestfile.Item) bool {
 	return (has("metadata") && (has("apiVersion") || has("spec"))) || strings.EqualFold(stem(it.File()), "kustomization")
 }
 
-// skipWorkloadSettings skips the Secrets and ConfigMaps that only the input's workloads name, so
-// that an application's passwords are not stored. A certificate may be for an earlier Gateway.
+// skipWorkloadSettings skips the Secrets and ConfigMaps that only skipped objects refer to, so that
+// an application's passwords are not stored. A certificate may be for an earlier Gateway.
 func skipWorkloadSettings(objects []*Object) {
 	isSettings := func(o *Object) bool { return o.Parts != 0 && (o.Kind == KindSecret || o.Kind == "ConfigMap") }
 	if !slices.ContainsFunc(objects, isSettings) {
 		return
 	}
 
-	ofWorkloads := map[string]bool{}
+	ofSkipped := map[string]bool{}
 	ofOthers := map[string]bool{}
 	for _, o := range objects {
 		switch {
 		case o.Parts == 0:
-			addNames(ofWorkloads, o.Pod())
+			addReferences(ofSkipped, o.fields(), false)
 		case o.Parts != Services && !isSettings(o):
-			addNames(ofOthers, o.JSON)
+			addReferences(ofOthers, o.fields(), strings.HasSuffix(o.Kind, "EnvoyConfig"))
 		}
 	}
 
 	for _, o := range objects {
 		hasCertificate := bytes.Contains(o.JSON, []byte(`"tls.crt"`)) || bytes.Contains(o.JSON, []byte(`"ca.crt"`))
-		if isSettings(o) && ofWorkloads[o.ID.Name] && !ofOthers[o.ID.Name] && !hasCertificate {
+		if isSettings(o) && ofSkipped[o.ID.Name] && !ofOthers[o.ID.Name] && !hasCertificate {
 			o.Parts = 0
-			o.Why = "only workloads refer to it"
+			o.Why = "only skipped objects refer to it"
 		}
 	}
 }
 
-// addNames adds each word of a text that could be an object's name.
-func addNames(names map[string]bool, text []byte) {
-	separates := func(r rune) bool { return (r < 'a' || r > 'z') && (r < '0' || r > '9') && r != '-' && r != '.' }
-	for name := range bytes.FieldsFuncSeq(text, separates) {
-		names[string(name)] = true
+// referenceKey matches the fields and annotations that can name a Secret or a ConfigMap.
+var referenceKey = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`(?i)secret|certificate|configmap|bodyFrom|jwks|-headers$|-page`)
+})
+
+// addReferences adds the names in such fields. isReference is set below one of them.
+func addReferences(names map[string]bool, value any, isReference bool) {
+	switch v := value.(type) {
+	case map[string]any:
+		for key, field := range v {
+			addReferences(names, field, isReference || referenceKey().MatchString(key))
+		}
+	case []any:
+		for _, item := range v {
+			addReferences(names, item, isReference)
+		}
+	case string:
+		if isReference {
+			names[path.Base(v)] = true // It may follow a namespace.
+		}
 	}
 }

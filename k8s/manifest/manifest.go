@@ -238,7 +238,7 @@ func (p *parser) add(o *Object) error {
 		return err
 	}
 
-	d, err := parsePolicy(p.Cluster, o)
+	d, err := p.parsePolicy(o)
 	p.Policies = append(p.Policies, d)
 	return err
 }

@@ -78,14 +78,15 @@ func (all podTemplates) resolvePorts(d *Declaration) {
 			numbers = append(numbers, t.numberOf(port))
 		}
 
-		numbers = slices.Compact(numbers)
-		if len(numbers) == 1 && numbers[0] > 0 && numbers[0] < 1<<16 {
+		// A Job often has the application's labels, but not its ports.
+		numbers = slices.Compact(slices.DeleteFunc(numbers, func(n int32) bool { return n <= 0 }))
+		if len(numbers) == 1 && numbers[0] < 1<<16 {
 			port.TargetPort = uint16(numbers[0])
 			continue
 		}
 		d.Warnings = append(d.Warnings, fmt.Sprintf(
-			"targetPort %s is a name, so only pods with a label such as %s%[1]s=%[3]s serve port %d",
-			port.TargetName, identity.PortLabels, policy.PortValue(string(port.Protocol), 8080), port.Port))
+			"the input has no single number for targetPort %s: give the pods a label such as %s%[1]s=%[3]s, or apply their workload too",
+			port.TargetName, identity.PortLabels, policy.PortValue(string(port.Protocol), 8080)))
 	}
 }
 
@@ -99,6 +100,32 @@ func (t *podTemplate) numberOf(port *lb.ServicePort) int32 {
 		}
 	}
 	return 0
+}
+
+// checkDeniedPorts rejects a rule that denies a workload's port by name. Policies know a name only
+// from a pod's label, so the rule would deny nothing while the Service uses the workload's number.
+func (p *parser) checkDeniedPorts(parsed *policy.Policy) error {
+	for _, spec := range parsed.Specs {
+		for _, rule := range spec.Rules {
+			for _, port := range rule.Ports {
+				if rule.Action == policy.Deny && port.Name != "" && p.hasWorkloadPort(port.Name) {
+					return fmt.Errorf("it denies the port %s by name, but without Kubernetes, policies do not know the "+
+						"ports of the input's workloads: use the number", port.Name)
+				}
+			}
+		}
+	}
+	return nil
+}
+
+func (p *parser) hasWorkloadPort(name string) bool {
+	isNamed := func(port corev1.ContainerPort) bool { return port.Name == name }
+
+	return slices.ContainsFunc(p.Skipped, func(o *Object) bool {
+		var t podTemplate
+		_ = json.Unmarshal(o.Pod(), &t) // Other kinds have no containers.
+		return slices.ContainsFunc(t.Spec.Containers, func(c container) bool { return slices.ContainsFunc(c.Ports, isNamed) })
+	})
 }
 
 // portsOnly returns a workload as a Pod that has only its labels and ports.

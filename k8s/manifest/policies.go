@@ -17,14 +17,15 @@ func ParsePolicies(cluster, namespace string, data []byte) ([]policy.Document, e
 	return set.Policies, nil
 }
 
-func parsePolicy(cluster string, o *Object) (policy.Document, error) {
-	d, err := manifest.Read(cluster, o.text())
-	if err != nil {
+func (p *parser) parsePolicy(o *Object) (policy.Document, error) {
+	d, err := manifest.Read(p.Cluster, o.text())
+	if err != nil || !d.IsPolicy() {
 		return d, err
 	}
 
-	if d.IsPolicy() {
-		_, err = manifest.Parse(&d)
+	parsed, err := manifest.Parse(&d)
+	if err != nil {
+		return d, err
 	}
-	return d, err
+	return d, p.checkDeniedPorts(parsed)
 }

@@ -8,7 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -147,23 +146,37 @@ func list(ctx context.Context, path string) (files []string, _ error) {
 		return []string{path}, nil
 	}
 
-	// The separator makes the walk follow a link to a directory.
-	root := path + string(filepath.Separator)
-	err := filepath.WalkDir(root, func(name string, entry fs.DirEntry, err error) error {
-		err = cmp.Or(ctx.Err(), err)
-		if err != nil || name == root {
-			return err
-		}
+	return listDirectory(ctx, path, map[string]bool{})
+}
 
-		hidden := strings.HasPrefix(entry.Name(), ".")
-		isManifest := slices.Contains(extensions, strings.ToLower(filepath.Ext(name))) || entry.Name() == "Kustomization"
+// listDirectory follows links. visited has the real paths of the directories, which ends loops.
+func listDirectory(ctx context.Context, dir string, visited map[string]bool) (files []string, _ error) {
+	resolved, err := filepath.EvalSymlinks(dir)
+	if err == nil {
+		resolved, err = filepath.Abs(resolved)
+	}
+	err = cmp.Or(ctx.Err(), err)
+	if err != nil || visited[resolved] {
+		return nil, err
+	}
+	visited[resolved] = true
+
+	entries, err := os.ReadDir(dir)
+	for _, entry := range entries {
+		name := filepath.Join(dir, entry.Name())
+		info, statErr := os.Stat(name)
+
 		switch {
-		case hidden && entry.IsDir():
-			return filepath.SkipDir
-		case !hidden && !entry.IsDir() && isManifest:
+		case strings.HasPrefix(entry.Name(), "."):
+		case statErr == nil && info.IsDir():
+			below, err := listDirectory(ctx, name, visited)
+			if err != nil {
+				return nil, err
+			}
+			files = append(files, below...)
+		case slices.Contains(extensions, strings.ToLower(filepath.Ext(name))) || entry.Name() == "Kustomization":
 			files = append(files, name)
 		}
-		return nil
-	})
+	}
 	return files, err
 }

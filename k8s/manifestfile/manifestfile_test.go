@@ -2,6 +2,7 @@ package manifestfile
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -36,6 +37,9 @@ func TestMistakesNameTheirLineAndCause(t *testing.T) {
 		service + service:                                          `stdin:12: it has two objects: put a line with "---"`,
 		service + "data: {password: s3cret\n":                      "it is not valid YAML near this line",
 		service + "data: *s3cret\n":                                "it is not valid YAML",
+		"{kind: A}\n{kind: B}\n":                                   "stdin:7: the document ends after this line",
+		`{"kind": "A"}` + "\n" + `{"kind": "B",}`:                  "stdin:7: the document ends after this line",
+		"  kind: A\n  spec: {}\n from: x\n":                        "stdin:8: the document ends after this line",
 		"kind:Service":                                             "stdin:7: it is not a Kubernetes object",
 		"apiVersion: v1\nkind: List\nitem: []\n":                   "stdin:7: items must be a list",
 		"apiVersion: v1\nkind: List\nitems:\n- {kind: A}\n- 7\n":   "stdin:11: it is not a Kubernetes object",
@@ -86,6 +90,21 @@ func TestLimitsApplyBeforeTheWork(t *testing.T) {
 		if allocated := (after.TotalAlloc - before.TotalAlloc) >> 20; allocated > 48 {
 			t.Errorf("%s: rejecting it allocates %d MiB", name, allocated)
 		}
+	}
+}
+
+func TestLinkedDirectoriesAreRead(t *testing.T) {
+	app := t.TempDir()
+	common := t.TempDir()
+	if err := errors.Join(
+		os.WriteFile(filepath.Join(common, "a.yaml"), []byte(service), 0o600),
+		os.Symlink(common, filepath.Join(app, "common")), os.Symlink(app, filepath.Join(common, "loop")),
+	); err != nil {
+		t.Fatal(err)
+	}
+
+	if in, err := Read(t.Context(), []string{app}, Options{}); err != nil || len(in.Items) != 1 {
+		t.Errorf("got %+v: %v", in, err)
 	}
 }
 

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
+	"slices"
 
 	"causeway/agent/internal/boundary"
 	"causeway/k8s/manifest"
@@ -85,7 +87,8 @@ func (p *plan) fill(ctx context.Context, set *manifest.Set, deleting bool) error
 	return nil
 }
 
-// declare plans a Service, which keeps its ServiceExport.
+// declare plans a Service. It keeps its ServiceExport, and the numbers that workloads have given
+// its named ports, because those objects need not be applied again with it.
 func (p *plan) declare(ctx context.Context, d manifest.Declaration) error {
 	_, old, err := p.stored(ctx, d.Name)
 	if err != nil {
@@ -93,6 +96,15 @@ func (p *plan) declare(ctx context.Context, d manifest.Declaration) error {
 	}
 	if old.HasExport {
 		d.Service = d.WithExport()
+	}
+
+	d.Ports = slices.Clone(d.Ports)
+	for i, port := range d.Ports {
+		for _, was := range old.Ports {
+			if port.TargetPort == 0 && port.TargetName == was.TargetName && port.Protocol == was.Protocol && maps.Equal(d.Selector, old.Selector) {
+				d.Ports[i].TargetPort = was.TargetPort
+			}
+		}
 	}
 
 	d.Cluster = p.Cluster.Name

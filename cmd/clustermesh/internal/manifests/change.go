@@ -101,11 +101,11 @@ func (c *Change) run(e *cli.Env, cmd *cobra.Command) error {
 
 	// The agent checks all of one request before it changes anything, but not the next one.
 	var results []Result
-	if c.dryRun || len(requests) > 1 {
+	if c.dryRun || len(requests) > 1 || c.toleratesMissing() {
 		if results, err = c.send(ctx, client.DryRun(), requests); err != nil {
 			return err
 		}
-		if requests, err = c.withoutMissing(set, results); err != nil {
+		if requests, err = c.withoutMissing(e, set, results); err != nil {
 			return err
 		}
 	}
@@ -146,9 +146,12 @@ func (c *Change) requests(set *manifest.Set, match func(manifest.Parts, *manifes
 	return all, nil
 }
 
-// withoutMissing fails if an object to delete does not exist. One that two parts can have may have
-// been applied to only one.
-func (c *Change) withoutMissing(set *manifest.Set, checked []Result) ([]request, error) {
+// toleratesMissing is true for "delete", which must be able to finish what it has begun.
+func (c *Change) toleratesMissing() bool { return c.Deleting && c.Parts == manifest.All }
+
+// withoutMissing reports the objects to delete that do not exist. One that two parts can have may
+// have been applied to only one.
+func (c *Change) withoutMissing(e *cli.Env, set *manifest.Set, checked []Result) ([]request, error) {
 	found := map[routing.ID]manifest.Parts{}
 	for _, r := range checked {
 		if r.Action != api.NotFound {
@@ -157,7 +160,11 @@ func (c *Change) withoutMissing(set *manifest.Set, checked []Result) ([]request,
 	}
 
 	for _, o := range set.Objects {
-		if c.Deleting && found[o.ID] == 0 && o.Kind != "EndpointSlice" && o.Kind != "Endpoints" {
+		switch {
+		case !c.Deleting || found[o.ID] != 0 || o.Kind == "EndpointSlice" || o.Kind == "Endpoints":
+		case c.toleratesMissing() && len(found) > 0:
+			e.Warnf("%s does not exist", o.ID)
+		default:
 			return nil, fmt.Errorf("%s: %s does not exist; nothing was deleted", o.Source, o.ID)
 		}
 	}

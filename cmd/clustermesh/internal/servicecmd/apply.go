@@ -36,8 +36,8 @@ func NewDeleteCommand(e *cli.Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "delete -f FILE",
 		Short: "Delete an application's objects in a cluster without Kubernetes",
-		Long: `Delete what "clustermesh apply" has stored for the same files. If any object does not exist,
-none is deleted. Deleting a Namespace removes only its labels and annotations.`,
+		Long: `Delete what "clustermesh apply" has stored for the same files. A warning names each object that
+does not exist, and it is an error if none does. Deleting a Namespace removes only its labels and annotations.`,
 		Example: "  clustermesh delete -f manifests/ -n shop",
 	}
 	manifests.NewDelete(e, cmd, manifest.All, nil)
