@@ -10,6 +10,7 @@ import (
 	"math"
 	"net"
 	"os"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -82,7 +83,11 @@ func (m *mesh) cli(args ...string) (string, error) {
 // shopLoad sends requests from a cluster's client over a few persistent
 // connections. A busy machine cannot keep up, so requests may queue.
 func (m *mesh) shopLoad(cluster, protocol string, args ...string) (*testbed.LoadResult, error) {
-	return m.loadIn(m.Context(), cluster, append([]string{"--url", m.shop, "--protocol", protocol, "--timeout", mayTake.String()}, args...))
+	args = append([]string{"--url", m.shop, "--protocol", protocol}, args...)
+	if !slices.Contains(args, "--timeout") {
+		args = append(args, "--timeout", mayTake.String())
+	}
+	return m.loadIn(m.Context(), cluster, args)
 }
 
 func (m *mesh) loadIn(ctx context.Context, cluster string, args []string) (*testbed.LoadResult, error) {
