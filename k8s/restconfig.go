@@ -37,12 +37,14 @@ func RESTConfig(kubeconfig, context string, inCluster bool) (*rest.Config, error
 		}
 		return cfg, nil
 	}
-	if names, _ := Contexts(kubeconfig); len(names) == 0 && (clientcmd.IsEmptyConfig(err) || clientcmd.IsContextNotFound(err)) {
+
+	switch names, listErr := Contexts(kubeconfig); {
+	case listErr != nil:
+	case len(names) == 0:
 		return nil, errors.New("no kubeconfig found: set KUBECONFIG, or specify a file with --kubeconfig")
-	} else if clientcmd.IsEmptyConfig(err) {
+	case clientcmd.IsEmptyConfig(err):
 		return nil, fmt.Errorf("the kubeconfig has no current context: specify one of %s with --context", strings.Join(names, ", "))
-	}
-	if names, _ := Contexts(kubeconfig); context != "" && len(names) > 0 && !slices.Contains(names, context) {
+	case context != "" && !slices.Contains(names, context):
 		return nil, fmt.Errorf("kubernetes: there is no context %q in the kubeconfig; it has %s",
 			context, strings.Join(names, ", "))
 	}

@@ -1,7 +1,6 @@
 package lb
 
 import (
-	"net/netip"
 	"slices"
 )
 
@@ -20,32 +19,4 @@ func Place(held *[]int) (part int) {
 	}
 	(*held)[part]++
 	return part
-}
-
-// Parts assigns addresses to slices and returns the zero-based slice index of
-// each. Existing assignments are kept, so adding or removing a backend moves no
-// other. New backends fill the first slices with free capacity, in address
-// order.
-func Parts(addresses []netip.Addr, was func(netip.Addr) (part int, ok bool)) []int {
-	parts := make([]int, len(addresses))
-	var held []int // by part
-	var fresh []int
-	for i, a := range addresses {
-		part, ok := was(a)
-		if !ok {
-			fresh = append(fresh, i)
-			continue
-		}
-		for len(held) <= part {
-			held = append(held, 0)
-		}
-		held[part]++
-		parts[i] = part
-	}
-
-	slices.SortFunc(fresh, func(i, j int) int { return addresses[i].Compare(addresses[j]) })
-	for _, i := range fresh {
-		parts[i] = Place(&held)
-	}
-	return parts
 }

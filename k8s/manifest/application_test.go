@@ -224,3 +224,17 @@ func TestWhatIsNotSkipped(t *testing.T) {
 		t.Errorf("applying the inspection root: %v", err)
 	}
 }
+
+func TestAnnotationsAmongTheLabels(t *testing.T) {
+	for key, warns := range map[string]bool{"service.cilium.io/global": true, "causeway.io/only-clusters": true, "app": false} {
+		set, err := ParseServices([]byte("{apiVersion: v1, kind: Service, metadata: {name: a, labels: {" + key + ": x}}, " +
+			"spec: {selector: {a: b}, ports: [{port: 80}]}}"))
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		if got := fmt.Sprint(set.Services[0].Warnings); strings.Contains(got, "has no effect as a label") != warns {
+			t.Errorf("%s: got the warnings %s", key, got)
+		}
+	}
+}

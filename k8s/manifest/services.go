@@ -125,7 +125,7 @@ func parseService(o *Object, exported bool) (Declaration, error) {
 	}
 
 	for _, key := range slices.Sorted(maps.Keys(service.Labels)) {
-		if _, known := annotations.Lookup(key); (known && strings.Contains(key, "cilium")) || key == lb.AnnotationFailover {
+		if a, known := annotations.Lookup(key); known && slices.Contains(a.On, routing.KindService) {
 			d.Warnings = append(d.Warnings, key+" has no effect as a label: move it to metadata.annotations")
 		}
 	}
