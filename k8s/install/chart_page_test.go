@@ -6,10 +6,11 @@ import (
 	"strings"
 	"testing"
 
-	"helm.sh/helm/v3/pkg/chart/loader"
-	"helm.sh/helm/v3/pkg/chartutil"
-	"helm.sh/helm/v3/pkg/engine"
-	"helm.sh/helm/v3/pkg/strvals"
+	"helm.sh/helm/v4/pkg/chart/common"
+	chartutil "helm.sh/helm/v4/pkg/chart/common/util"
+	"helm.sh/helm/v4/pkg/chart/v2/loader"
+	"helm.sh/helm/v4/pkg/engine"
+	"helm.sh/helm/v4/pkg/strvals"
 )
 
 var (
@@ -40,7 +41,7 @@ func TestHelmInstallOfTheManual(t *testing.T) {
 		}
 	}
 	values, err := chartutil.ToRenderValues(chart, given,
-		chartutil.ReleaseOptions{Name: command[1], Namespace: command[3]}, chartutil.DefaultCapabilities)
+		common.ReleaseOptions{Name: command[1], Namespace: command[3]}, common.DefaultCapabilities)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -12,9 +12,10 @@ import (
 	"strings"
 	"testing"
 
-	"helm.sh/helm/v3/pkg/chart/loader"
-	"helm.sh/helm/v3/pkg/chartutil"
-	"helm.sh/helm/v3/pkg/engine"
+	"helm.sh/helm/v4/pkg/chart/common"
+	chartutil "helm.sh/helm/v4/pkg/chart/common/util"
+	"helm.sh/helm/v4/pkg/chart/v2/loader"
+	"helm.sh/helm/v4/pkg/engine"
 	"sigs.k8s.io/yaml"
 
 	"causeway/internal/problem"
@@ -300,17 +301,17 @@ func renderWith(t *testing.T, o options.Options, more string) (map[string]any, e
 	if err != nil {
 		t.Fatal(err)
 	}
-	given, err := chartutil.ReadValues(text)
+	given, err := common.ReadValues(text)
 	if err != nil {
 		t.Fatal(err)
 	}
-	extra, err := chartutil.ReadValues([]byte(more))
+	extra, err := common.ReadValues([]byte(more))
 	if err != nil {
 		t.Fatal(err)
 	}
 	maps.Copy(given, extra)
 	values, err := chartutil.ToRenderValues(chart, given,
-		chartutil.ReleaseOptions{Name: "causeway", Namespace: o.Namespace}, chartutil.DefaultCapabilities)
+		common.ReleaseOptions{Name: "causeway", Namespace: o.Namespace}, common.DefaultCapabilities)
 	if err != nil {
 		return nil, err
 	}

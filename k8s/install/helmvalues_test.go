@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"helm.sh/helm/v3/pkg/chartutil"
+	"helm.sh/helm/v4/pkg/chart/common"
 	"sigs.k8s.io/yaml"
 
 	"causeway/k8s/install/internal/detect"
@@ -86,10 +86,10 @@ func TestSetupJobAcceptsWhatHelmPasses(t *testing.T) {
 }
 
 func TestChartFindsThePluginDirectoryOfGKE(t *testing.T) {
-	defer func(v chartutil.KubeVersion) {
-		chartutil.DefaultCapabilities.KubeVersion = v
-	}(chartutil.DefaultCapabilities.KubeVersion)
-	chartutil.DefaultCapabilities.KubeVersion.Version = "v1.31.5-gke.1169000"
+	defer func(v common.KubeVersion) {
+		common.DefaultCapabilities.KubeVersion = v
+	}(common.DefaultCapabilities.KubeVersion)
+	common.DefaultCapabilities.KubeVersion.Version = "v1.31.5-gke.1169000"
 	for values, want := range map[string]string{"": detect.GKEBinDir, "cni: {binDir: /opt/cni/bin}": options.DefaultCNIBinDir} {
 		objects, err := renderWith(t, sample.Minimal(), values)
 		if err != nil {

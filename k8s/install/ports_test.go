@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"helm.sh/helm/v3/pkg/chartutil"
+	"helm.sh/helm/v4/pkg/chart/common"
 
 	"causeway/k8s/install/internal/kubetest"
 	"causeway/k8s/install/internal/sample"
@@ -24,9 +24,9 @@ func clusterOf(t *testing.T, objects map[string]string) *Cluster {
 }
 
 func TestAdmissionPolicyFollowsTheVersion(t *testing.T) {
-	defer func(v chartutil.KubeVersion) {
-		chartutil.DefaultCapabilities.KubeVersion = v
-	}(chartutil.DefaultCapabilities.KubeVersion)
+	defer func(v common.KubeVersion) {
+		common.DefaultCapabilities.KubeVersion = v
+	}(common.DefaultCapabilities.KubeVersion)
 	for version, want := range map[string]bool{
 		"v1.28.0": false, "v1.29.9-eks-1": false, "v1.30.0-gke.1": true, "v1.34.1+k3s1": true,
 	} {
@@ -37,7 +37,7 @@ func TestAdmissionPolicyFollowsTheVersion(t *testing.T) {
 			warned == want {
 			t.Errorf("%s: policy %v, warning %v, error %v", version, got, warned, err)
 		}
-		chartutil.DefaultCapabilities.KubeVersion.Version = version
+		common.DefaultCapabilities.KubeVersion.Version = version
 		if _, got := render(t, sample.Minimal())["ValidatingAdmissionPolicy "+ReaderName]; got != want {
 			t.Errorf("%s: policy in the chart %v", version, got)
 		}

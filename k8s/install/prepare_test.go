@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"golang.org/x/sync/errgroup"
-	"helm.sh/helm/v3/pkg/chartutil"
+	"helm.sh/helm/v4/pkg/chart/common"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
@@ -81,10 +81,10 @@ func TestSetupJobIsNamedAfterItsSpec(t *testing.T) {
 
 // Argo CD runs such a hook even if it then deletes nothing.
 func TestChartHasNoPreDeleteHook(t *testing.T) {
-	defer func(v chartutil.VersionSet) {
-		chartutil.DefaultCapabilities.APIVersions = v
-	}(chartutil.DefaultCapabilities.APIVersions)
-	chartutil.DefaultCapabilities.APIVersions = chartutil.VersionSet{"batch/v1/Job"}
+	defer func(v common.VersionSet) {
+		common.DefaultCapabilities.APIVersions = v
+	}(common.DefaultCapabilities.APIVersions)
+	common.DefaultCapabilities.APIVersions = common.VersionSet{"batch/v1/Job"}
 	o := sample.Minimal()
 	o.Gateway.Enabled = true
 	objects := render(t, o)

@@ -8,10 +8,11 @@ import (
 	"testing"
 	"time"
 
-	"helm.sh/helm/v3/pkg/chart/loader"
-	"helm.sh/helm/v3/pkg/chartutil"
-	"helm.sh/helm/v3/pkg/engine"
-	"helm.sh/helm/v3/pkg/releaseutil"
+	"helm.sh/helm/v4/pkg/chart/common"
+	chartutil "helm.sh/helm/v4/pkg/chart/common/util"
+	"helm.sh/helm/v4/pkg/chart/v2/loader"
+	"helm.sh/helm/v4/pkg/engine"
+	releaseutil "helm.sh/helm/v4/pkg/release/v1/util"
 
 	"causeway/internal/dev/testenv"
 	"causeway/testbed"
@@ -28,11 +29,11 @@ func helmTemplate(t *testing.T, valuesYAML string) (manifest string) {
 	}
 	chart, err := loader.Load("../../deploy/helm/causeway")
 	check(err)
-	given, err := chartutil.ReadValues([]byte(valuesYAML))
+	given, err := common.ReadValues([]byte(valuesYAML))
 	check(err)
-	capabilities := chartutil.DefaultCapabilities.Copy()
+	capabilities := common.DefaultCapabilities.Copy()
 	capabilities.KubeVersion.Version = "v1.34.0"
-	values, err := chartutil.ToRenderValues(chart, given, chartutil.ReleaseOptions{Name: "causeway", Namespace: "causeway-system"}, capabilities)
+	values, err := chartutil.ToRenderValues(chart, given, common.ReleaseOptions{Name: "causeway", Namespace: "causeway-system"}, capabilities)
 	check(err)
 	files, err := engine.Render(chart, values)
 	check(err)

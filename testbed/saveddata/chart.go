@@ -7,9 +7,10 @@ import (
 	"regexp"
 	"slices"
 
-	"helm.sh/helm/v3/pkg/chart/loader"
-	"helm.sh/helm/v3/pkg/chartutil"
-	"helm.sh/helm/v3/pkg/engine"
+	"helm.sh/helm/v4/pkg/chart/common"
+	chartutil "helm.sh/helm/v4/pkg/chart/common/util"
+	"helm.sh/helm/v4/pkg/chart/v2/loader"
+	"helm.sh/helm/v4/pkg/engine"
 	"sigs.k8s.io/yaml"
 )
 
@@ -57,13 +58,13 @@ func RenderChart(dir string, valuesFile []byte) (Objects, error) {
 	if err != nil {
 		return nil, err
 	}
-	given, err := chartutil.ReadValues(valuesFile)
+	given, err := common.ReadValues(valuesFile)
 	if err != nil {
 		return nil, err
 	}
 
-	release := chartutil.ReleaseOptions{Name: "causeway", Namespace: "causeway-system", IsInstall: true}
-	values, err := chartutil.ToRenderValues(chart, given, release, chartutil.DefaultCapabilities)
+	release := common.ReleaseOptions{Name: "causeway", Namespace: "causeway-system", IsInstall: true}
+	values, err := chartutil.ToRenderValues(chart, given, release, common.DefaultCapabilities)
 	if err != nil {
 		return nil, err
 	}

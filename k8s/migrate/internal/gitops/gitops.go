@@ -26,7 +26,7 @@ import (
 	"slices"
 	"strings"
 
-	"helm.sh/helm/v3/pkg/strvals"
+	"helm.sh/helm/v4/pkg/strvals"
 
 	"causeway/internal/cilium"
 	"causeway/internal/shell"
