@@ -29,9 +29,9 @@ type ConntrackDrops struct {
 
 // ConntrackDrops reads the counters of the firewall's network namespace.
 func (f *Firewall) ConntrackDrops() (ConntrackDrops, error) {
-	conn, err := dialNetfilter(f.netns)
+	conn, err := netlink.Dial(unix.NETLINK_NETFILTER, &netlink.Config{NetNS: int(f.netns.Handle)})
 	if err != nil {
-		return ConntrackDrops{}, err
+		return ConntrackDrops{}, fmt.Errorf("opening a netlink socket: %w", err)
 	}
 	defer conn.Close()
 	processors, err := conn.Execute(netlink.Message{

@@ -9,7 +9,6 @@ import (
 	"github.com/google/nftables/binaryutil"
 	"github.com/google/nftables/expr"
 	"github.com/google/nftables/userdata"
-	"github.com/mdlayher/netlink"
 	"golang.org/x/sys/unix"
 
 	"causeway/tunnel/internal/conntrack"
@@ -20,7 +19,6 @@ const (
 	// maxBlocks limits the rules that each packet passes.
 	maxBlocks = 32
 
-	tableOwner        = 2      // NFT_TABLE_F_OWNER
 	ctStatusConfirmed = 1 << 3 // IPS_CONFIRMED
 )
 
@@ -28,13 +26,13 @@ const (
 // netlink socket, so the kernel removes it if the agent dies.
 type blockList struct {
 	firewall *Firewall
-	owner    *netlink.Conn
+	owner    *nftables.Conn
 	clients  []conntrack.Client
 }
 
 func (b *blockList) close() {
 	if b.owner != nil {
-		b.owner.Close()
+		b.owner.CloseLasting()
 	}
 	b.owner = nil
 	b.clients = nil
@@ -48,25 +46,26 @@ func (b *blockList) replace(clients []conntrack.Client, table, ports *uint64) (e
 		b.close()
 		return nil
 	}
-	var change transaction
+
+	shares := inetTable(sharesTable)
+	shares.Flags = nftables.TableFlagOwner
 	if b.owner != nil {
-		change.deleteTable(sharesTable)
-	} else if b.owner, err = dialNetfilter(b.firewall.netns); err != nil {
+		b.owner.DelTable(shares)
+	} else if b.owner, err = openNftables(b.firewall.netns, nftables.AsLasting()); err != nil {
 		return err
 	}
+
 	b.clients = clients[:min(len(clients), maxBlocks)]
-	change.add(unix.NFT_MSG_NEWTABLE, netlink.Create,
-		text(unix.NFTA_TABLE_NAME, sharesTable), number(unix.NFTA_TABLE_FLAGS, tableOwner))
+	b.owner.AddTable(shares)
 	// After conntrack's lookup, and before DNAT.
-	change.addChain(sharesTable, chain{
+	overShare := addChain(b.owner, shares, chain{
 		sharesChain, nftables.ChainTypeFilter, nftables.ChainHookPrerouting, *nftables.ChainPriorityMangle, nil,
-	})
+	}, nil)
 	for _, c := range b.clients {
-		for _, r := range rejectNew(b.firewall.podLinks, c) {
-			change.addRule(sharesTable, sharesChain, r, shareComment(c.To.Address.IsValid()))
-		}
+		addRules(b.owner, overShare, rejectNew(b.firewall.podLinks, c), shareComment(c.To.Address.IsValid()))
 	}
-	if err := change.send(b.owner); err != nil {
+
+	if err := b.owner.Flush(); err != nil {
 		b.close()
 		return fmt.Errorf("write nftables table inet %s, which needs the module nft_reject_inet: %w", sharesTable, err)
 	}
@@ -85,8 +84,7 @@ func (b *blockList) count(table, ports *uint64) {
 	if b.owner == nil || err != nil {
 		return
 	}
-	rules, _ := conn.GetRules( // A failure loses only a count.
-		&nftables.Table{Name: sharesTable, Family: nftables.TableFamilyINet}, &nftables.Chain{Name: sharesChain})
+	rules, _ := conn.GetRules(inetTable(sharesTable), &nftables.Chain{Name: sharesChain}) // A failure loses only a count.
 	for _, r := range rules {
 		sum := table
 		if slices.Equal(r.UserData, shareComment(true)) {

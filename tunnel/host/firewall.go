@@ -142,29 +142,26 @@ func (f *Firewall) ensureRules() error {
 
 // write replaces the table atomically.
 func (f *Firewall) write() error {
-	var change transaction
-	change.addTable(f.table) // so that the deletion cannot fail
-	change.deleteTable(f.table)
-	change.addTable(f.table)
-	for _, c := range f.chains {
-		change.addChain(f.table, c)
-		for _, r := range c.rules {
-			change.addRule(f.table, c.name, r, f.mark)
-		}
+	conn, err := f.open()
+	if err != nil {
+		return err
 	}
-	if err := change.commit(f.netns); err != nil {
+
+	table := inetTable(f.table)
+	conn.AddTable(table) // so that the deletion cannot fail
+	conn.DelTable(table)
+	conn.AddTable(table)
+	for _, c := range f.chains {
+		addChain(conn, table, c, f.mark)
+	}
+
+	if err := conn.Flush(); err != nil {
 		return fmt.Errorf("write nftables table inet %s: %w", f.table, explainNftables(err))
 	}
 	return nil
 }
 
-func (f *Firewall) open() (*nftables.Conn, error) {
-	conn, err := nftables.New(nftables.WithNetNSFd(int(f.netns.Handle)))
-	if err != nil {
-		return nil, fmt.Errorf("opening nftables: %w", err)
-	}
-	return conn, nil
-}
+func (f *Firewall) open() (*nftables.Conn, error) { return openNftables(f.netns) }
 
 // installed reports whether the table and the FORWARD rules are in place.
 func (f *Firewall) installed(conn *nftables.Conn) (bool, error) {
@@ -396,7 +393,7 @@ func removeTable(conn *nftables.Conn, listed []*nftables.Table, name string) err
 	if !slices.ContainsFunc(listed, func(t *nftables.Table) bool { return t.Name == name }) {
 		return nil
 	}
-	conn.DelTable(&nftables.Table{Name: name, Family: nftables.TableFamilyINet})
+	conn.DelTable(inetTable(name))
 	if err := conn.Flush(); err != nil && !errors.Is(err, unix.ENOENT) {
 		return fmt.Errorf("remove nftables table inet %s: %w", name, err)
 	}

@@ -54,16 +54,17 @@ func probeRules(kinds []ruleKind) error {
 	}
 	defer space.Close()
 
+	conn, err := openNftables(space)
+	if err != nil {
+		return err
+	}
+
 	load := func(kinds ...ruleKind) error {
-		var change transaction
-		change.addTable(probeTable)
+		table := conn.AddTable(inetTable(probeTable))
 		for _, k := range kinds {
-			change.addChain(probeTable, k.chain)
-			for _, r := range k.chain.rules {
-				change.addRule(probeTable, k.chain.name, r, markOf(nil))
-			}
+			addChain(conn, table, k.chain, markOf(nil))
 		}
-		return change.commit(space)
+		return conn.Flush()
 	}
 	cause := load(kinds...)
 	if cause == nil {

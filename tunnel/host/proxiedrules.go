@@ -57,7 +57,7 @@ func (l *LocalAddresses) Untrack() error {
 	defer l.mu.Unlock()
 	l.untracked = &proxiedRules{
 		f:     Firewall{table: proxiedTable, chains: chains, mark: markOf(chains), netns: space},
-		table: &nftables.Table{Name: proxiedTable, Family: nftables.TableFamilyINet},
+		table: inetTable(proxiedTable),
 	}
 	return l.untrackAll()
 }

@@ -37,7 +37,7 @@ func newSetTable(name, modules string, chains []chain, sets func(*nftables.Table
 	}
 	return &setTable{
 		f:     Firewall{table: name, chains: chains, mark: markOf(chains), netns: space},
-		table: &nftables.Table{Name: name, Family: nftables.TableFamilyINet},
+		table: inetTable(name),
 		sets:  sets, modules: modules,
 	}, nil
 }
