@@ -46,6 +46,7 @@ type soakBed struct {
 	*matrixBed
 	hosts   joinBed
 	journal *soakJournal
+	power   soakPower
 	// clusterIPs is by CLUSTER/SERVICE, and gateways by node.
 	clusterIPs, gateways map[string]netip.Addr
 	siteCA               *pki.Authority
@@ -96,6 +97,7 @@ func (s *soakBed) deploy() {
 	s.external.ip, s.external.netns = clusters[0].KVStore.Address, s.bed.Internals().KVStoreNS("east")
 	s.unlisted = clusters[1].KVStore.Address
 	s.deployPods()
+	s.deployCart()
 	s.deployServices()
 	s.deployGateway()
 	s.hosts.boot(soakVM, testbed.MachineOptions{})
@@ -197,6 +199,7 @@ func (s *soakBed) deployServices() {
 		{"web", "", "web", web}, {"web-l7", withL7, "web", web},
 		{"db", remote, "db", db}, {"db-l7", remote + withL7, "db", db},
 		{"vm", "", "vm", web + ", " + redis}, {"site", "", "site", "{port: 8080}"},
+		{"cart", "", "cart", web}, {"cart-l7", withL7, "cart", web},
 		{"orders", `causeway.io/failover: "west,east", ` + withL7, "orders", web},
 	} {
 		for _, cluster := range soakClusters {
@@ -310,7 +313,7 @@ func (s *soakBed) retry(check func(context.Context) error) error {
 
 func (s *soakBed) healthy() error {
 	var checks []func() error
-	for _, place := range soakHosts {
+	for _, place := range slices.Concat(soakHosts, soakFragile) {
 		checks = append(checks, func() error { return s.sh(place, "clustermesh status --wait 2m") })
 	}
 	return allAtOnce(checks...)

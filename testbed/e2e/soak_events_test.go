@@ -45,6 +45,7 @@ func (s *soakBed) events() (round []soakEvent) {
 	add("renew the Gateway's certificate", s.renewSiteCertificate, "east")
 	add("kill the agent", s.restartAgent, s.pick(soakRestarts["agent"], 2)...)
 	add("kill etcd", s.restartEtcd, s.pick(soakRestarts["kvstore"], 1)...)
+	add("cut the power", s.cutPower, soakFragile...)
 	return round
 }
 
@@ -113,13 +114,9 @@ func (s *soakBed) cycleService(cluster string) error {
 		return err
 	}
 	client := s.clients[slices.Index(soakNodes, cluster+"/node1")]
-	request := s.toAddress(client, addr(results[0].ClusterIPs[0]), 80).request("GET")
-	err = s.retry(func(ctx context.Context) error {
-		// A socket that connects before the Service is programmed never reaches it.
-		ctx, cancel := context.WithTimeout(ctx, soakSilence)
-		defer cancel()
-		return request(ctx)
-	})
+	request := s.toAddress(client, addr(results[0].ClusterIPs[0]), 80).request("GET", "web")
+	// A socket that connects before the Service is programmed never reaches it.
+	err = s.retry(withSilenceLimit(request))
 	return errors.Join(err, agent.DeleteService(s.Context(), "default", name))
 }
 
@@ -216,7 +213,7 @@ func (s *soakBed) restartAgent(place string) error {
 // restartEtcd replaces a backend meanwhile, which only gossip can announce.
 func (s *soakBed) restartEtcd(place string) error {
 	cluster, _ := splitPlace(place)
-	node := cluster + "/" + s.pick(s.hosts.nodesOf(cluster), 1)[0]
+	node := cluster + "/" + s.pick([]string{"node1", "node2"}, 1)[0]
 	err := s.outage(testbed.Victim{Kind: "kvstore", Cluster: cluster}, func() error { return s.replaceBackend(node) })
 	return errors.Join(err, s.healthy()) // The next event may write to it.
 }

@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"net/netip"
 	"os"
+	"strings"
 	"time"
 
 	"github.com/miekg/dns"
@@ -38,8 +39,8 @@ func (p soakProbe) verify(ctx context.Context) error {
 	}
 	ctx, cancel = context.WithTimeout(ctx, soakSilence)
 	defer cancel()
-	if p.try(ctx) == nil {
-		return errors.New("a denied request passed")
+	if err := p.try(ctx); err == nil || errors.Is(err, errWrongWorkload) {
+		return errors.Join(errors.New("a denied request passed"), err)
 	}
 	return nil
 }
@@ -49,16 +50,18 @@ func (s *soakBed) probes() (all []soakProbe) {
 		all = append(append(all, s.clientProbes(client)...), s.strangerProbes(s.strangers[i])...)
 	}
 	for _, node := range soakGateways {
-		all = append(all, soakProbe{"gateway", node, false, s.toGateway(node, "http/1.1").request("GET")})
+		all = append(all, soakProbe{"gateway", node, false, s.toGateway(node, "http/1.1").request("GET", "web")})
 	}
 	for _, p := range s.strangers {
-		all = append(all, soakProbe{"autoscaled VMs", p.String(), false, s.toService(p, "site", backendPort).request("GET")})
+		site := s.toService(p, "site", backendPort).request("GET", "worker")
+		all = append(all, soakProbe{"autoscaled VMs", p.String(), false, site})
+		all = append(all, s.cartProbes(p)...)
 	}
 	// No policy selects these pods, so only the scope separates them.
 	west := s.strangers[2]
 	north := s.strangers[4]
 	return append(all,
-		soakProbe{"peer without a scope", "west", false, s.toAddress(west, s.hidden.ip, backendPort).request("GET")},
+		soakProbe{"peer without a scope", "west", false, s.toAddress(west, s.hidden.ip, backendPort).request("GET", "hidden")},
 		soakProbe{"outside the scope", "north", true, s.toAddress(north, s.hidden.ip, backendPort).connect},
 		soakProbe{"from the VM", soakVM, false, func(context.Context) error {
 			return s.sh(soakVM, "curl -fsS -m 120 http://web.default.svc.cluster.local/")
@@ -70,19 +73,19 @@ func (p *matrixPod) String() string { return p.name + " on " + p.cluster + "/" +
 func (s *soakBed) clientProbes(p *matrixPod) []soakProbe {
 	from := p.String()
 	return []soakProbe{
-		{"L4 Service", from, false, s.toService(p, "db", 80).request("GET")},
-		{"HTTP rule", from, false, s.toService(p, "web", 80).request("GET")},
-		{"lb-l7 Service", from, false, s.toService(p, "web-l7", 80).request("GET")},
-		{"to the VM", from, false, s.toService(p, "vm", 80).request("GET")},
+		{"L4 Service", from, false, s.toService(p, "db", 80).request("GET", "db")},
+		{"HTTP rule", from, false, s.toService(p, "web", 80).request("GET", "web")},
+		{"lb-l7 Service", from, false, s.toService(p, "web-l7", 80).request("GET", "web")},
+		{"to the VM", from, false, s.toService(p, "vm", 80).request("GET", soakVM)},
 		{"FQDN rule", from, false, func(ctx context.Context) error {
 			// Names are cached for an hour, so ever new ones would look like a leak.
 			if err := s.lookUp(ctx, p, fmt.Sprintf("api-%d.example.", rand.N(8))); err != nil {
 				return err
 			}
-			return s.toAddress(p, s.external.ip, backendPort).request("GET")(ctx)
+			return s.toAddress(p, s.external.ip, backendPort).request("GET", "external")(ctx)
 		}},
-		{"HTTP rule", from, true, s.toService(p, "web", 80).request("DELETE")},
-		{"HTTP rule behind lb-l7", from, true, s.toService(p, "web-l7", 80).request("DELETE")},
+		{"HTTP rule", from, true, s.toService(p, "web", 80).request("DELETE", "web")},
+		{"HTTP rule behind lb-l7", from, true, s.toService(p, "web-l7", 80).request("DELETE", "web")},
 		{"DNS rule", from, true, func(ctx context.Context) error { return s.lookUp(ctx, p, "api.test.") }},
 		{"FQDN rule", from, true, s.toAddress(p, s.unlisted, backendPort).connect},
 	}
@@ -93,7 +96,7 @@ func (s *soakBed) strangerProbes(p *matrixPod) []soakProbe {
 	return []soakProbe{
 		{"L4 Service", from, true, s.toService(p, "db", 6379).connect},
 		{"new backends", from, true, s.toService(p, "web", 80).connect},
-		{"lb-l7 Service", from, true, s.toService(p, "web-l7", 80).request("GET")},
+		{"lb-l7 Service", from, true, s.toService(p, "web-l7", 80).request("GET", "web")},
 		{"to the VM", from, true, s.toService(p, "vm", 6379).connect},
 	}
 }
@@ -143,11 +146,36 @@ func (dial soakDialer) connect(ctx context.Context) error {
 	return err
 }
 
-// request returns a function that requests several packets of data, without retries.
-func (dial soakDialer) request(method string) func(context.Context) error {
+var errWrongWorkload = errors.New("the request reached the wrong workload")
+
+// workloadOf returns the workload of a server's name: db's are CLUSTER/NODE, and the
+// others have a number after a hyphen, if there are several.
+func workloadOf(server string) string {
+	if strings.Contains(server, "/") {
+		return "db"
+	}
+	workload, _, _ := strings.Cut(server, "-")
+	return workload
+}
+
+// withSilenceLimit shortens an attempt that may go unanswered, so that it can be repeated.
+func withSilenceLimit(try func(context.Context) error) func(context.Context) error {
+	return func(ctx context.Context) error {
+		ctx, cancel := context.WithTimeout(ctx, soakSilence)
+		defer cancel()
+		return try(ctx)
+	}
+}
+
+// request returns a function that requests several packets of data from a workload,
+// without retries.
+func (dial soakDialer) request(method, workload string) func(context.Context) error {
 	const size = 3000
 	return func(ctx context.Context) error {
-		_, body, err := dial.roundTrip(ctx, method, fmt.Sprint("/bytes/", size))
+		server, body, err := dial.roundTrip(ctx, method, fmt.Sprint("/bytes/", size))
+		if (server != "" || err == nil) && workloadOf(server) != workload {
+			return fmt.Errorf("%w: %q instead of %s", errWrongWorkload, server, workload)
+		}
 		if err == nil && len(body) != size {
 			err = fmt.Errorf("the response is %.200q, want %d bytes", body, size)
 		}

@@ -93,16 +93,14 @@ func (s *soakBed) launchWorker() error {
 	var checks []func() error
 	for _, client := range s.strangers {
 		checks = append(checks, func() error {
-			return s.retry(func(ctx context.Context) error {
-				// A socket that connects before the Service has a backend never reaches one.
-				ctx, cancel := context.WithTimeout(ctx, soakSilence)
-				defer cancel()
+			// A socket that connects before the Service has a backend never reaches one.
+			return s.retry(withSilenceLimit(func(ctx context.Context) error {
 				server, _, err := s.toService(client, "site", backendPort).roundTrip(ctx, "GET", "/")
 				if err == nil && server != name {
 					err = fmt.Errorf("%s does not reach %s", client, name)
 				}
 				return err
-			})
+			}))
 		})
 	}
 	return allAtOnce(checks...)
