@@ -35,15 +35,16 @@ var upgradeURLs = []string{l4URL, l7URL}
 func TestUpgradeAndRollback(t *testing.T) {
 	testenv.Release(t, testenv.Upgrade)
 	testenv.RealNodes(t)
-	helm := testenv.Helm(t, 3)
+	helm3 := testenv.Helm(t, 3)
+	helm4 := testenv.Helm(t, 4)
 	east := kubeadm.Cluster{Name: "east", Nodes: 2}
 	west := kubeadm.Cluster{Name: "west", Nodes: 2, Network: kubeadm.PTP, Storage: true}
 
-	t.Run("cni by CLI and chained by Helm", func(t *testing.T) {
-		upgradeAndRollBack(t, helm, installation{Cluster: east}, installation{Cluster: west, helm: true, chained: true})
+	t.Run("cni by CLI and chained by Helm 4", func(t *testing.T) {
+		upgradeAndRollBack(t, helm4, installation{Cluster: east}, installation{Cluster: west, helm: true, chained: true})
 	})
-	t.Run("cni by Helm and chained by CLI", func(t *testing.T) {
-		upgradeAndRollBack(t, helm, installation{Cluster: east, helm: true}, installation{Cluster: west, chained: true})
+	t.Run("cni by Helm 3 and chained by CLI", func(t *testing.T) {
+		upgradeAndRollBack(t, helm3, installation{Cluster: east, helm: true}, installation{Cluster: west, chained: true})
 	})
 }
 
@@ -56,6 +57,7 @@ func upgradeAndRollBack(t *testing.T, helm string, east, west installation) {
 	b := startBed(t, east.Cluster, west.Cluster)
 	b.offerHelm(helm)
 	mesh := []installation{east, west}
+	peerOf := map[string]string{"east": "west", "west": "east"}
 	backup := filepath.Join(t.TempDir(), "east.json")
 
 	previous := b.push(oldCLI, version.Previous, releases.Chart(t, releases.Latest))
@@ -69,10 +71,12 @@ func upgradeAndRollBack(t *testing.T, helm string, east, west installation) {
 
 		for _, in := range mesh {
 			in.applyWorkloads(b)
+			in.applyClosing(b)
 		}
 		awaitTraffic(b, mesh)
 		for _, in := range mesh {
 			b.clustermesh(in.Name, "policy", "status", "--wait=2m")
+			in.awaitClosures(b, peerOf[in.Name], previous)
 		}
 		b.clustermesh("east", "kvstore", "backup", backup)
 	})
@@ -84,6 +88,7 @@ func upgradeAndRollBack(t *testing.T, helm string, east, west installation) {
 			do(b)
 			b.wantAgentsOf(in.Name, to)
 			awaitTraffic(b, mesh)
+			in.awaitClosures(b, peerOf[in.Name], to)
 			wantNoLoss(b, began)
 			wantStrangersDenied(b, began)
 		})
@@ -93,7 +98,7 @@ func upgradeAndRollBack(t *testing.T, helm string, east, west installation) {
 	}
 
 	for _, in := range mesh {
-		b.t.Log(b.run("workstation", "clustermesh", "upgrade", "--dry-run", "--context", in.Name))
+		b.part("dry run in "+in.Name, in.wantClosuresNamed)
 		upgrade("upgrade", in)
 	}
 	for _, in := range mesh {
