@@ -455,7 +455,7 @@ func (c *connect) plan() {
 		c.info(StagePlan, "peers of %s that will be connected next: %s", i.Name, strings.Join(joined, ", "))
 	}
 	if len(apart) > 0 {
-		c.notice(StagePlan, "peers of %s that will not be connected because of isolation: %s",
+		c.notice(StagePlan, "peers of %s that will not be connected, because a connection lacks --introduce: %s",
 			i.Name, strings.Join(apart, ", "))
 	}
 }

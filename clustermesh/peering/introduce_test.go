@@ -68,7 +68,7 @@ func TestIsolated(t *testing.T) {
 			if north.state("east") != "" || east.state("north") != "" {
 				t.Error("joined with west's peer")
 			}
-			if !strings.Contains(e.String(), "peers of west that will not be connected because of isolation: east") {
+			if !strings.Contains(e.String(), "peers of west that will not be connected, because a connection lacks --introduce: east") {
 				t.Errorf("not told:\n%s", e)
 			}
 			if said := e.String(); !strings.Contains(said, tc.why) || strings.Contains(said, "--introduce") != (tc.why != "") {
