@@ -3,6 +3,7 @@ package identity
 import (
 	"hash/crc32"
 	"net/netip"
+	"time"
 
 	"causeway/internal/codec"
 )
@@ -38,5 +39,10 @@ func EncodeNodeMarker(m NodeMarker) []byte {
 // a meaning.
 func DecodeNodeMarker(value []byte) (m NodeMarker) {
 	_ = codec.Unmarshal(value, &m)
+
+	// With an offset, a valid time can be in a year that cannot be encoded in UTC.
+	if year := m.At.UTC().Year(); year < 0 || year > 9999 {
+		m.At = time.Time{}
+	}
 	return m
 }

@@ -1,8 +1,12 @@
 package identity
 
 import (
+	"fmt"
 	"reflect"
+	"slices"
 	"testing"
+
+	"causeway/internal/codec"
 )
 
 // Each target checks that its decoder handles arbitrary input, and that a
@@ -61,6 +65,42 @@ func FuzzDecodeHeartbeat(f *testing.F) {
 		if h, err := DecodeHeartbeat(HeartbeatKey, value); err == nil {
 			again(t, h, HeartbeatKey, EncodeHeartbeat(h), DecodeHeartbeat)
 			again(t, h, SyncedKey("east", h.Node), EncodeHeartbeat(h), DecodeSynced)
+		}
+	})
+}
+
+func FuzzDecodeNodeMarker(f *testing.F) {
+	const departed = `"node":"n","departed":[{"ip":"10.1.1.2","pod":7},{"ip":"fd00::2","pod":4294967295}]}`
+	f.Add([]byte(beatValue))
+	f.Add([]byte(`{"at":"2026-01-01T00:00:00+01:00",` + departed))
+	// In UTC, these times are outside of the years that JSON can hold.
+	f.Add([]byte(`{"at":"0000-01-01T00:00:00+01:00",` + departed))
+	f.Add([]byte(`{"at":"9999-12-31T23:59:59-01:00",` + departed))
+
+	f.Fuzz(func(t *testing.T, value []byte) {
+		m := DecodeNodeMarker(value)
+		stored := EncodeNodeMarker(m)
+		if len(stored) > codec.MaxValue {
+			return // Escapes have made it longer.
+		}
+
+		got := DecodeNodeMarker(stored)
+		if !got.At.Equal(m.At) || got.Node != m.Node || !slices.Equal(got.Departed, m.Departed) {
+			t.Errorf("%+v, stored again as %s, is %+v", m, stored, got)
+		}
+	})
+}
+
+// FuzzNamedPorts checks that a label's value does not affect a port that is added to it.
+func FuzzNamedPorts(f *testing.F) {
+	f.Add("TCP-8080_UDP-53", uint16(80))
+	f.Add("TCP-65536_TCP--1_-_TCP", uint16(65535))
+
+	f.Fuzz(func(t *testing.T, value string, port uint16) {
+		want := append(NamedPorts(value, "TCP"), port)
+		longer := fmt.Sprintf("%s_TCP-%d_UDP-53", value, port)
+		if got := NamedPorts(longer, "TCP"); !slices.Equal(got, want) {
+			t.Errorf("%q has the ports %v, want %v", longer, got, want)
 		}
 	})
 }
