@@ -14,7 +14,7 @@ import (
 	"causeway/lb"
 )
 
-// maxFindings bounds the size of a node's report. The worst states are kept.
+// maxFindings bounds the Services in a node's report. The worst states are kept.
 const maxFindings = 1000
 
 // findings has the Services for which a node's proxies avoid a cluster, by NAMESPACE/NAME.
@@ -80,16 +80,27 @@ func (p *Publisher) writeFindings(ctx context.Context) error {
 	if len(own) == 0 {
 		return p.cfg.Store.Delete(ctx, key)
 	}
+	return p.cfg.Store.Put(ctx, key, encodeFindings(own), kvstore.Leased)
+}
 
-	worstFirst := slices.SortedFunc(maps.Keys(own), func(a, b string) int {
-		return cmp.Or(slices.Index(bySeverity, own[b].Kind)-slices.Index(bySeverity, own[a].Kind), cmp.Compare(a, b))
+// encodeFindings returns a report with the worst findings, as many as decodeFindings accepts.
+func encodeFindings(all findings) []byte {
+	worstFirst := slices.SortedFunc(maps.Keys(all), func(a, b string) int {
+		return cmp.Or(slices.Index(bySeverity, all[b].Kind)-slices.Index(bySeverity, all[a].Kind), cmp.Compare(a, b))
 	})
-	for _, service := range worstFirst[min(len(own), maxFindings):] {
-		delete(own, service)
+
+	kept := findings{}
+	size := len("{}")
+	for _, service := range worstFirst[:min(len(all), maxFindings)] {
+		size += len(service) + len(all[service].encode()) + len(`"":,`) // Names need no escapes.
+		if size > codec.MaxValue {
+			break
+		}
+		kept[service] = all[service]
 	}
 
-	value, _ := json.Marshal(own) // Strings always encode.
-	return p.cfg.Store.Put(ctx, key, value, kvstore.Leased)
+	value, _ := json.Marshal(kept) // Strings always encode.
+	return value
 }
 
 // decodeFindings returns nil for an invalid report.

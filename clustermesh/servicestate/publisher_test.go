@@ -253,3 +253,22 @@ func TestLeaderKeepsNoWatchThatEtcdDenies(t *testing.T) {
 		}
 	})
 }
+
+// A report that the elected agent cannot decode would hide all of the node's findings.
+func TestLargeReportKeepsTheWorstFindings(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		b := newBed(t)
+		leader := b.start("node1")
+		other := b.start("node2")
+		leader.run(leader.Lead)
+
+		var names []lb.Name
+		for i := range maxFindings {
+			names = append(names, lb.Name{Namespace: "checkout", Name: fmt.Sprint("service-", i)})
+		}
+		other.sees(failing, names...)
+		other.sees(api.Event{Kind: api.EventServiceDown, ByProxy: true}, shop)
+
+		b.want("with more findings than fit", Down)
+	})
+}
