@@ -20,36 +20,43 @@ import (
 
 const (
 	ethernetLen = 14
+	macsLen     = 12
 	// longestFuzzedPacket exceeds every MTU here, and fits the page that a test run has.
 	longestFuzzedPacket = 3000
 )
 
-// FuzzPrograms runs an IP packet through each program that parses untrusted ones.
+// FuzzPrograms runs an IP packet through each program that parses untrusted ones. Those of
+// the tunnel also get its MACs, which hold headers there.
 func FuzzPrograms(f *testing.F) {
 	primary := newFuzzedNode(f, options{outside: true, dual: true})
 	chained := newFuzzedNode(f, options{chained: true})
 	hooks := []hook{
 		primary.podHook(), chained.chainedHook(), primary.overlayHook(f), primary.outsideHook(f),
+		primary.nodeHook(f), primary.relayHook(f), primary.questionHook(f), primary.returnHook(f),
 	}
+	hooks = append(hooks, chained.siblingHooks(f)...)
 
 	for _, h := range hooks {
 		for _, p := range h.redirected {
 			// Otherwise a program that drops everything would have every property.
 			ip := p.bytes()[ethernetLen:]
-			if got := h.try(f, p.src.Is6(), ip); got.verdict != verdictRedirect {
+			if got := h.try(f, p.src.Is6(), h.validMACs, ip); got.verdict != verdictRedirect {
 				f.Fatalf("%s: verdict %d from %s to %s, want a redirect", h.name, int32(got.verdict), p.src, p.dst)
 			}
 
 			for _, seed := range packetVariants(p) {
-				f.Add(p.src.Is6(), seed)
+				f.Add(p.src.Is6(), h.validMACs, seed)
+			}
+			if h.inTunnel {
+				addTunnelSeeds(f, p)
 			}
 		}
 	}
 
-	f.Fuzz(func(t *testing.T, ipv6 bool, ip []byte) {
+	f.Fuzz(func(t *testing.T, ipv6 bool, macs, ip []byte) {
 		ip = ip[:min(len(ip), longestFuzzedPacket)]
 		for _, h := range hooks {
-			got := h.try(t, ipv6, ip)
+			got := h.try(t, ipv6, macs, ip)
 			violation := h.violation(got)
 			if !ipv6 && got.verdict != verdictDrop && validIPv4Checksum(got.in) && !validIPv4Checksum(got.out) {
 				violation = "the IPv4 checksum is no longer valid"
@@ -68,6 +75,9 @@ type hook struct {
 	program        *ebpf.Program
 	ifindex        int
 	srcMAC, dstMAC string
+	// inTunnel means that the sender chooses the MACs. The redirected packets have validMACs.
+	inTunnel  bool
+	validMACs []byte
 	// redirected has valid packets, from which the seeds are derived.
 	redirected []packet
 	// violation returns the property that a run has violated, if any.
@@ -78,6 +88,7 @@ type hook struct {
 type hookRun struct {
 	// src and dst are invalid if the IP header is truncated.
 	src, dst netip.Addr
+	macs     []byte
 	in, out  []byte
 	verdict  uint32
 }
@@ -85,7 +96,7 @@ type hookRun struct {
 func (r hookRun) passedChanged() bool { return r.verdict == verdictPass && !bytes.Equal(r.in, r.out) }
 
 // try does not use node.run, which reports to the F that a fuzz function may not call.
-func (h hook) try(t testing.TB, ipv6 bool, ip []byte) hookRun {
+func (h hook) try(t testing.TB, ipv6 bool, macs, ip []byte) hookRun {
 	t.Helper()
 	result := hookRun{in: ip}
 	family := netip.IPv4Unspecified()
@@ -102,6 +113,11 @@ func (h hook) try(t testing.TB, ipv6 bool, ip []byte) hookRun {
 	}
 
 	frame := slices.Concat(mac(h.dstMAC), mac(h.srcMAC), binary.BigEndian.AppendUint16(nil, etherType(family)), ip)
+	if h.inTunnel {
+		copy(frame[:macsLen], macs)
+	}
+	result.macs = frame[:macsLen]
+
 	run := ebpf.RunOptions{Data: frame, DataOut: make([]byte, len(frame)+256), Context: skBuff{Ifindex: uint32(h.ifindex)}}
 	var err error
 	h.ns.do(t, func() { result.verdict, err = h.program.Run(&run) })
@@ -219,14 +235,27 @@ func (n fuzzedNode) chainedHook() hook {
 	return h
 }
 
-func (n fuzzedNode) overlayHook(f *testing.F) hook {
-	h := hook{
-		name: "overlay", ns: n.ns, ifindex: n.device.Index,
-		program: withTunnelKey(f, n.dp.OverlayProgram(), n.peer.row.Address, identity.Compose(2, 300)),
+// tunnelHook gets the packets that a node sends with a VNI.
+func (n fuzzedNode) tunnelHook(f *testing.F, name string, sender *node, vni identity.Number) hook {
+	return hook{
+		name: name, ns: n.ns, ifindex: n.device.Index, inTunnel: true,
+		program: withTunnelKey(f, n.dp.OverlayProgram(), sender.row.Address, vni),
 	}
-	for _, p := range n.toPeer() {
-		h.redirected = append(h.redirected, packet{src: p.dst, dst: p.src, srcPort: p.dstPort, dstPort: p.srcPort})
+}
+
+// toClient returns a packet of each family from an address in a node's pod CIDRs to the client.
+func (n fuzzedNode) toClient(sender *node) (packets []packet) {
+	for i, dst := range n.client.row.Addresses() {
+		src := inRange(sender.row.PodCIDRs[i], 2)
+		packets = append(packets, packet{src: src, dst: dst, srcPort: 80, dstPort: 40000})
 	}
+	return packets
+}
+
+// peerHook gets the packets that the peer sends with an identity.
+func (n fuzzedNode) peerHook(f *testing.F, name string, sender identity.Number) hook {
+	h := n.tunnelHook(f, name, n.peer, sender)
+	h.redirected = n.toClient(n.peer)
 	h.violation = func(r hookRun) string {
 		if !n.isPeer(r.src) && r.verdict != verdictDrop {
 			return "a source that is not the sender's is not dropped"
@@ -234,6 +263,10 @@ func (n fuzzedNode) overlayHook(f *testing.F) hook {
 		return ""
 	}
 	return h
+}
+
+func (n fuzzedNode) overlayHook(f *testing.F) hook {
+	return n.peerHook(f, "overlay", identity.Compose(2, 300))
 }
 
 func (n fuzzedNode) outsideHook(f *testing.F) hook {
@@ -305,14 +338,26 @@ func packetVariants(p packet) (variants [][]byte) {
 	// A SYN with an MSS option, which the tunnel clamps.
 	syn := slices.Concat(udp[header:header+4], []byte{0, 0, 0, 1, 0, 0, 0, 0, 0x60, 0x02, 0xff, 0xff, 0, 0, 0, 0, 2, 4, 0x23, 0})
 
+	// The replies that accept and refuse a SYN.
+	const tcpFlagsAt = 13
+	synACK := slices.Clone(syn)
+	synACK[tcpFlagsAt] = 0x12
+	reset := slices.Clone(syn)
+	reset[tcpFlagsAt] = 0x14
+
 	// An ICMP error that the packet is too big, which quotes a reply to p.
 	reply := packet{src: p.dst, dst: p.src, srcPort: p.dstPort, dstPort: p.srcPort}
 	icmp := byte(unix.IPPROTO_ICMP)
 	tooBig := []byte{3, 4, 0, 0, 0, 0, 5, 0}
+	unreachable := []byte{3, 3, 0, 0, 0, 0, 0, 0}
 	if p.src.Is6() {
 		icmp = unix.IPPROTO_ICMPV6
+		unreachable = []byte{1, 4, 0, 0, 0, 0, 0, 0}
 		tooBig = []byte{2, 0, 0, 0, 0, 0, 5, 0}
 	}
+
+	// A refusal by ICMP counts only if it quotes the SYN's sequence number.
+	quotedSYN := withBody(ipOf(reply)[:header], unix.IPPROTO_TCP, slices.Concat(ipOf(reply)[header:header+4], syn[4:]))
 
 	spoofed := p
 	external := p
@@ -324,6 +369,9 @@ func packetVariants(p packet) (variants [][]byte) {
 	whole := [][]byte{
 		udp, ipOf(spoofed), ipOf(external), ipOf(oversized),
 		withBody(udp[:header], unix.IPPROTO_TCP, syn),
+		withBody(udp[:header], unix.IPPROTO_TCP, synACK),
+		withBody(udp[:header], unix.IPPROTO_TCP, reset),
+		withBody(udp[:header], icmp, slices.Concat(unreachable, quotedSYN)),
 		withBody(udp[:header], icmp, slices.Concat(tooBig, ipOf(reply))),
 	}
 	whole = append(whole, fragments(udp, 24)...)
