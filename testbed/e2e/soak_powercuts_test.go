@@ -62,13 +62,16 @@ func (s *soakBed) cutPower(place string) error {
 		return err
 	}
 
-	err := s.rebootIntoBilling(place, client)
+	// A request on a proxy's open connection to the dead node waits until that node or the agent is back.
+	var flooding sync.WaitGroup
+	defer flooding.Wait()
+	err := s.rebootIntoBilling(place, client, &flooding)
 
 	s.journal.event("start " + staleAgent.String())
 	return errors.Join(err, s.bed.Start(s.Context(), staleAgent), s.healthy())
 }
 
-func (s *soakBed) rebootIntoBilling(place string, client *matrixPod) error {
+func (s *soakBed) rebootIntoBilling(place string, client *matrixPod, flooding *sync.WaitGroup) error {
 	cluster, node := splitPlace(place)
 	former := s.power.pods[place]
 
@@ -78,7 +81,7 @@ func (s *soakBed) rebootIntoBilling(place string, client *matrixPod) error {
 	if err != nil {
 		return err
 	}
-	s.floodCart()
+	flooding.Go(s.floodCart)
 
 	for _, p := range former {
 		if _, err := s.bed.DeletePod(s.Context(), cluster, p.name, 0); err != nil {
