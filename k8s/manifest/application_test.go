@@ -220,7 +220,8 @@ func TestWhatIsNotSkipped(t *testing.T) {
 	}
 
 	root := "{apiVersion: v1, kind: Secret, metadata: {name: causeway-inspection-root, namespace: causeway}}"
-	if _, err := ParsePolicies("east", "", []byte(root)); !strings.Contains(fmt.Sprint(err), "reserved") {
+	_, err := ParseRequest(strings.NewReader(root), Options{Parts: Policies, Cluster: "east"})
+	if !strings.Contains(fmt.Sprint(err), "reserved") {
 		t.Errorf("applying the inspection root: %v", err)
 	}
 }

@@ -3,8 +3,6 @@ package policies
 import (
 	"os"
 	"testing"
-
-	"causeway/k8s/manifest"
 )
 
 func TestWarningAboutTheClusterLabel(t *testing.T) {
@@ -28,10 +26,7 @@ func TestWarningAboutTheClusterLabel(t *testing.T) {
 		from(web("Exists") + ", {podSelector: {}}"):                       false,
 		from(web("Exists") + ", {podSelector: {matchLabels: {app: db}}}"): true,
 	} {
-		documents, err := manifest.ParsePolicies("east", "", []byte(text))
-		if err != nil {
-			t.Fatal(err)
-		}
+		documents := parseDocuments(t, "east", text)
 		for _, document := range documents {
 			parsed := newEntry("east", document, true).parsed
 			for _, primary := range []primaryCNI{noPrimary, otherPrimary, ciliumPrimary} {

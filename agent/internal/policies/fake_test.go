@@ -320,9 +320,18 @@ func (n *testNode) announce(cluster string, ep identity.Endpoint) {
 
 func (n *testNode) parse(cluster, text string) policy.Document {
 	n.Helper()
-	documents, err := manifest.ParsePolicies(cluster, "", []byte(text))
-	n.must(err)
-	return documents[0]
+	return parseDocuments(n.T, cluster, text)[0]
+}
+
+// parseDocuments reads text as the API reads the body of a request.
+func parseDocuments(t testing.TB, cluster, text string) []policy.Document {
+	t.Helper()
+	options := manifest.Options{Parts: manifest.Policies, Cluster: cluster}
+	set, err := manifest.ParseRequest(strings.NewReader(text), options)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return set.Policies
 }
 
 func (n *testNode) declare(d policy.Document) {

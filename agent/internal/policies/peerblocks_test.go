@@ -5,7 +5,6 @@ import (
 	"testing"
 
 	"causeway/identity"
-	"causeway/k8s/manifest"
 )
 
 func TestBlocksThatOmitAPeersPods(t *testing.T) {
@@ -24,10 +23,7 @@ func TestBlocksThatOmitAPeersPods(t *testing.T) {
 	} {
 		text := "{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: a}, " +
 			"spec: {ingress: [{from: [" + peers + "]}]}}"
-		documents, err := manifest.ParsePolicies("east", "", []byte(text))
-		if err != nil {
-			t.Fatal(err)
-		}
+		documents := parseDocuments(t, "east", text)
 
 		rules := newEntry("east", documents[0], true).parsed.Specs[0].Rules
 		cidr, found := omittedPodCIDR(ingressBlocks(rules), node)

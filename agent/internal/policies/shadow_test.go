@@ -6,18 +6,14 @@ import (
 
 	"causeway/clustermesh/table/tabletest"
 	"causeway/internal/l4"
-	"causeway/k8s/manifest"
 	"causeway/lb"
 	"causeway/policy"
 )
 
 func TestWarningAboutShadowAddresses(t *testing.T) {
 	resolved := func(spec string) *policy.Policy {
-		documents, err := manifest.ParsePolicies("east", "", []byte(
-			"{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: a}, spec: {"+spec+"}}"))
-		if err != nil {
-			t.Fatal(err)
-		}
+		documents := parseDocuments(t, "east",
+			"{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: a}, spec: {"+spec+"}}")
 		return newEntry("east", documents[0], true).parsed.Resolve("east", nil)
 	}
 	withL7At := func(address string) view {

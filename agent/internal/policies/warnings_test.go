@@ -3,8 +3,6 @@ package policies
 import (
 	"strings"
 	"testing"
-
-	"causeway/k8s/manifest"
 )
 
 func TestLabelsThatOtherClustersDoNotTell(t *testing.T) {
@@ -14,12 +12,9 @@ func TestLabelsThatOtherClustersDoNotTell(t *testing.T) {
 		"job-name: nightly, io.cilium.k8s.policy.cluster: west": true,
 		"app: nightly, io.cilium.k8s.policy.cluster: west":      false,
 	} {
-		documents, err := manifest.ParsePolicies("east", "",
-			[]byte(`{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: jobs},
-  spec: {ingress: [{from: [{podSelector: {matchLabels: {`+labels+`}}}]}]}}`))
-		if err != nil {
-			t.Fatal(err)
-		}
+		documents := parseDocuments(t, "east",
+			`{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: jobs},
+  spec: {ingress: [{from: [{podSelector: {matchLabels: {`+labels+`}}}]}]}}`)
 		said := strings.Join(warnings(newEntry("east", documents[0], true).parsed, "east", ""), "")
 		if strings.Contains(said, "other clusters by job-name") != warned || (!warned && said != "") {
 			t.Errorf("%s: it says %q", labels, said)
@@ -33,11 +28,8 @@ func TestWarningAboutUnknownClusters(t *testing.T) {
 		"podSelector: {matchLabels: {io.cilium.k8s.policy.cluster: east, app: a}}":                "",
 		"ingress: [{from: [{podSelector: {matchLabels: {io.cilium.k8s.policy.cluster: wset}}}]}]": "wset",
 	} {
-		documents, err := manifest.ParsePolicies("east", "",
-			[]byte("{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: a}, spec: {"+spec+"}}"))
-		if err != nil {
-			t.Fatal(err)
-		}
+		documents := parseDocuments(t, "east",
+			"{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: a}, spec: {"+spec+"}}")
 		known := func(name string) bool { return name == "east" }
 		if got := unknownCluster(newEntry("east", documents[0], true).parsed, known); got != want {
 			t.Errorf("%s: got %q, want %q", spec, got, want)
