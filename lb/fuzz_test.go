@@ -53,3 +53,32 @@ func FuzzControlSettings(f *testing.F) {
 		}
 	})
 }
+
+// FuzzSalvageAnnotations checks that what remains of a Service's annotations is valid, and that
+// an invalid boundary closes the Service.
+func FuzzSalvageAnnotations(f *testing.F) {
+	for _, seed := range []string{
+		"global=true failover=east,west affinity=local l7-timout=1s", "global=yes clusters=east=1,west=O shard=false",
+		"global=true only-clusters=area( causway.io/failover=east", "lb-l7=enabled l7-timeout=1s l7-try-timeout=2s",
+	} {
+		f.Add(seed)
+	}
+
+	f.Fuzz(func(t *testing.T, text string) {
+		all := shortAnnotations(text)
+		_, invalid := ParseAnnotations(all)
+
+		valid, messages := SalvageAnnotations(all)
+		if _, err := ParseAnnotations(valid); err != nil {
+			t.Errorf("%v remains, which is invalid: %v", valid, err)
+		}
+		if (invalid == nil) != (len(messages) == 0) {
+			t.Errorf("the error is %v, but the messages are %q", invalid, messages)
+		}
+
+		boundary, had := all[AnnotationOnlyClusters]
+		if kept := valid[AnnotationOnlyClusters]; had && kept != boundary && kept != string(NoClusters) {
+			t.Errorf("the boundary %q becomes %q", boundary, kept)
+		}
+	})
+}

@@ -85,6 +85,9 @@ func FuzzIngressAnnotations(f *testing.F) {
 			seeds = append(seeds, a.Name+`: "1"`)
 		}
 	}
+	// Unknown annotations are searched for other controllers' access controls.
+	seeds = append(seeds,
+		`{a.test/allow-list: "['10.0.0.0/8', '::/0']", a.test/address: 10.0.0.1, a.test/scheme: internal}`)
 	var references []Object
 	fuzzdoc.Run(f, seeds, func(t *testing.T, text []byte) {
 		ing := ingressOf("web", "h Prefix /x a")
