@@ -2,6 +2,8 @@ package routing
 
 import (
 	"encoding/json"
+	"maps"
+	"slices"
 	"testing"
 
 	"causeway/internal/dev/testenv/fuzzdoc"
@@ -45,6 +47,29 @@ func FuzzDecode(f *testing.F) {
 			if lost {
 				t.Errorf("%s has lost an access control", encoded)
 			}
+		}
+	})
+}
+
+// FuzzGuardReport checks that a node's report survives a round trip, and that an invalid one
+// confirms no guard.
+func FuzzGuardReport(f *testing.F) {
+	fuzzdoc.Run(f, []string{
+		`{"guards":["a","b"],"unguarded":{"b":"the pod uses the host's network"},"other":1}`,
+		`{"guards":["a"],"unguarded":["a"]}`,
+	}, func(t *testing.T, value []byte) {
+		node, report := DecodeGuardReport(ReportsPrefix+"n1", value, false)
+		if node != "n1" || report == nil {
+			t.Fatalf("the node %q reports %v", node, report)
+		}
+		if json.Unmarshal(value, new(GuardReport)) != nil && len(report.Guards) > 0 {
+			t.Errorf("an invalid report confirms %q", report.Guards)
+		}
+
+		stored, _ := json.Marshal(report) // Strings always encode.
+		_, again := DecodeGuardReport(ReportsPrefix+"n1", stored, false)
+		if !slices.Equal(again.Guards, report.Guards) || !maps.Equal(again.Unguarded, report.Unguarded) {
+			t.Errorf("%+v is read back as %+v", report, again)
 		}
 	})
 }
