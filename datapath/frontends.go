@@ -21,9 +21,9 @@ type FrontendMap struct{ b *balancer }
 // f.Split, cluster affinity and session affinity. With L7 or an L7Target, they go to
 // the node's proxy while it is listening, unless f is Draining. External clients
 // must match f.Sources.
-// A Restricted frontend rejects the connections that the proxy does not take.
+// See also [lb.Frontend.ProxyOnly].
 func (m *FrontendMap) Update(_ context.Context, f lb.Frontend) error {
-	if f.Restricted {
+	if f.ProxyOnly() {
 		f = withoutBackends(f)
 	}
 

@@ -17,7 +17,7 @@ func widerKey(key frontendID) (wider frontendID, possible bool) {
 	return wider, !key.outside && key.Cluster == addressSpace && fromProtocol(key.Protocol) == l4.TCP
 }
 
-func needsWider(f lb.Frontend) bool { return f.ServicePort.Near != lb.Anywhere && !f.Restricted }
+func needsWider(f lb.Frontend) bool { return f.ServicePort.Near != lb.Anywhere && !f.ProxyOnly() }
 
 // applyWider writes or deletes the second entry of the frontend with key and policy.
 func (b *balancer) applyWider(key frontendID, policy bpfFrontend, f lb.Frontend) error {

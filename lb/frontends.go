@@ -98,6 +98,7 @@ func (c *claims) clusterIP(owner *Service, ip netip.Addr, declared []*Service, g
 			f.L7, f.PolicyOnly = c.isL7(p), !c.view.serves(owner)
 			f.Routed, f.Draining = f.L7 && c.view.isParent(p), c.isDraining(p)
 			f.Restricted, f.Closed = c.view.Restricts(p.key()), c.view.whyClosed(p)
+			f.Encrypted = f.L7 && c.view.isEncrypted(p)
 			c.list = append(c.list, claim{Frontend: f, guardReason: guardReason})
 		}
 	}
@@ -164,6 +165,8 @@ func (c *claims) publish(own *Service) {
 		outside.L7Target = inside.L7Target
 		outside.Restricted = inside.Restricted
 		outside.Closed = inside.Closed
+		inside.Encrypted = inside.L7Target.IsValid() && c.view.isEncrypted(p)
+		outside.Encrypted = inside.Encrypted
 		inside.Draining = inside.L7Target.IsValid() && c.isDraining(p)
 		outside.Draining = inside.Draining
 		outside.Delegates = c.view.GlobalOnly && !outside.Restricted

@@ -16,6 +16,9 @@ func (v ServiceView) Restricts(port string) bool {
 	return v.Uses[port]&Restricted != 0 || v.importsRestricted(port) || v.isPending(port)
 }
 
+// ProxyOnly reports whether the frontend rejects the connections that the proxy does not take.
+func (f Frontend) ProxyOnly() bool { return f.Restricted || f.Encrypted }
+
 // isPending reports whether a local port is newer than the rows of its service's
 // access controls, which may be meant for it.
 func (v ServiceView) isPending(port string) bool {

@@ -11,7 +11,7 @@ import (
 
 // Use is the set of roles that a service port has in Gateway API routes and
 // Ingresses.
-type Use uint8
+type Use uint16
 
 const (
 	// GatewayBackend is a TCP port that the gateway proxy connects to.
@@ -33,6 +33,8 @@ const (
 	ExportRestricted
 	// Authenticated is a Restricted port whose access control asks who the client is.
 	Authenticated
+	// Encrypted is a MeshParent whose routes use TLS to their backends.
+	Encrypted
 )
 
 // RoutedPort is a row of the routed-ports table: a TCP port that routes send
@@ -46,6 +48,11 @@ type RoutedPort struct {
 // isParent reports whether routes govern pods' requests to a port.
 func (v ServiceView) isParent(p ServicePort) bool {
 	return v.Uses[p.key()]&MeshParent != 0 && p.Protocol == l4.TCP
+}
+
+// isEncrypted reports whether a port's requests may leave the node only through the proxy.
+func (v ServiceView) isEncrypted(p ServicePort) bool {
+	return v.isParent(p) && v.Uses[p.key()]&Encrypted != 0
 }
 
 // routedPorts returns the TCP ports that are backends of routes, in each family

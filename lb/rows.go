@@ -263,6 +263,8 @@ type Frontend struct {
 	// Restricted marks a port with an access control. Its connections are never
 	// balanced at L4: unless the proxy takes them, they are rejected.
 	Restricted bool `json:"restricted,omitempty"`
+	// Encrypted marks a port whose routes use TLS to their backends. It is not balanced at L4 either.
+	Encrypted bool `json:"encrypted,omitempty"`
 	// Closed is why the proxy cannot take a Restricted frontend's connections, or "".
 	Closed string `json:"closed,omitempty"`
 	// Withheld lists the peers whose backends are [Withheld], separated by commas.

@@ -36,7 +36,7 @@ func (b *routeBuilder) backendOrAlias(spec gatewayv1.BackendObjectReference, ext
 	backend, p := b.resolveBackend(ref, spec.Port, external)
 	if p != nil {
 		b.unresolved = cmp.Or(b.unresolved, p)
-		backend = routing.Backend{Invalid: p.message,
+		backend = routing.Backend{Invalid: p.message, TLS: backend.TLS.Placeholder(),
 			Service: lb.Name{Namespace: ref.Namespace, Name: ref.Name}}
 	}
 	backend.Weight = 1
@@ -79,10 +79,10 @@ func (b *routeBuilder) resolveBackend(
 		policies = b.policiesOf(port.service)
 	}
 	if policy := policyForPort(policies, port.name); policy != nil {
+		backend.TLS = policy.tls
 		if policy.rejected != nil {
 			return backend, problemf("InvalidBackendTLSPolicy", "%s is not accepted, so %s is not used", policy.age.id, ref.ID)
 		}
-		backend.TLS = policy.tls
 	}
 	if kind := b.row.ID.Kind; kind == routing.KindHTTPRoute || kind == routing.KindGRPCRoute {
 		backend.HTTP2 = kind == routing.KindGRPCRoute || lb.ParseAppProtocol(port.appProtocol) == lb.AppHTTP2

@@ -43,7 +43,7 @@ func translateEnvoy(r *run, id routing.ID) {
 	})
 	if rejected := len(result.Rejected) > 0; !rejected || result.Guards {
 		for _, target := range result.Targets {
-			guards := rejected || result.Routes[target.Route].Restricts()
+			guards := rejected || result.Routes[target.Route].Restricts() || result.Routes[target.Route].Encrypts()
 			envoyClaims.publish(r, portID(target.ServicePort), "", portClaim{ageOf(o), guards, rejected})
 		}
 	}
@@ -142,7 +142,7 @@ func serveEnvoy(r *run, id routing.ID) {
 		} else {
 			tooLarge := envoyconfig.Finding{Path: "spec", Message: err.Error(), Rejected: true}
 			out.Rejected = append(slices.Clip(out.Rejected), tooLarge)
-			if route.Restricts() {
+			if route.Restricts() || route.Encrypts() {
 				closed = append(closed, route.Parents...)
 			}
 		}

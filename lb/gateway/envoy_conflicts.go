@@ -11,12 +11,12 @@ import (
 
 // A Service port is served either by one Envoy configuration or by its mesh routes,
 // because Envoy's first match and Gateway API's precedence cannot be merged. The
-// oldest object wins. If a loser has an access control, the port is closed.
+// oldest object wins. If a loser has an access control or TLS to its backends, the port is closed.
 
 // portClaim is an object's request for a Service port.
 type portClaim struct {
 	age age
-	// guards is set if an Envoy configuration has an access control for the port,
+	// guards is set if an Envoy configuration has an access control or TLS for the port,
 	// and rejected if that cannot be enforced.
 	guards, rejected bool
 }
@@ -97,7 +97,7 @@ func (r *run) useOfPort(id routing.ID, port routing.ServicePort) (use envoyUse, 
 	case owner.closer == id && owner.winner == id:
 		return portClosed, ""
 	case owner.closer == id:
-		return portClosed, fmt.Sprintf("is closed, because %s is older and this object's access control cannot be "+
+		return portClosed, fmt.Sprintf("is closed, because %s is older and this object's access control or TLS cannot be "+
 			"enforced beside it: delete one of them", owner.winner)
 	case owner.closer != routing.ID{}:
 		return portLost, closedFor(owner.closer)
@@ -111,7 +111,7 @@ func (r *run) useOfPort(id routing.ID, port routing.ServicePort) (use envoyUse, 
 }
 
 func closedFor(id routing.ID) string {
-	return fmt.Sprintf("is closed, because %s also configures it and has an access control that cannot be enforced", id)
+	return fmt.Sprintf("is closed, because %s also configures it and has an access control or TLS that cannot be enforced", id)
 }
 
 func servedBy(id routing.ID) string { return fmt.Sprintf("is configured by %s, which is older", id) }
@@ -150,9 +150,9 @@ func (b *routeBuilder) conflictWithEnvoy(p routing.Parent) string {
 		return closedFor(owner.closer)
 	case !isEnvoy(owner.winner):
 		return ""
-	case b.row.Restricts():
+	case b.row.Restricts(), b.row.Encrypts():
 		lostGuards.publish(b.run, portID(p.Service), "", b.row.ID)
-		return fmt.Sprintf("is closed, because %s is older and this route's access control cannot be enforced "+
+		return fmt.Sprintf("is closed, because %s is older and this route's access control or TLS cannot be enforced "+
 			"beside it: delete one of them", owner.winner)
 	}
 	return servedBy(owner.winner)

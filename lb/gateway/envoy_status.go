@@ -65,7 +65,7 @@ func (out envoyOutcome) report(r *run, o Object) {
 	var rejected *problem
 	if out.Guards && len(out.Targets) > 0 && out.served == 0 {
 		rejected = warn(reasonEnvoyClosed, "its Services respond with 503, because it is rejected and may have "+
-			"an access control: ", out.Rejected)
+			"an access control, TLS or protected headers: ", out.Rejected)
 	} else {
 		rejected = warn(reasonEnvoyRejected, "it is not served: ", out.Rejected)
 	}

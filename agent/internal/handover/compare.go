@@ -111,7 +111,7 @@ func (c *comparison) addService(s *lb.Service, backends map[lb.FrontendKey][]net
 			if row, _, ok := rows.Get(c.read, rows.ByKey(rows.Key(lb.Frontend{FrontendKey: key}))); ok {
 				f := row.Object
 				status := row.Status().Kind
-				if status == table.Pending || status == table.Failed || (!f.Restricted && f.PolicyOnly == out.TakenOver) {
+				if status == table.Pending || status == table.Failed || (!f.ProxyOnly() && f.PolicyOnly == out.TakenOver) {
 					c.Applied = ""
 				}
 				ours = chosen(f, targets)

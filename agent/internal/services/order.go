@@ -16,7 +16,7 @@ import (
 type TargetsFirst struct{ Tables *table.Tables }
 
 func (w TargetsFirst) Update(ctx context.Context, f lb.Frontend) error {
-	if f.Restricted {
+	if f.ProxyOnly() {
 		return nil // It has no backends in the kernel, and waiting would keep it open.
 	}
 

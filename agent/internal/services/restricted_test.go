@@ -50,6 +50,26 @@ func TestRestrictionOverridesLocalRedirects(t *testing.T) {
 	})
 }
 
+func TestRouteWithBackendTLSNeverFallsBackToPlainText(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		tables := tabletest.New(t)
+		startDeriver(t, tables, nil)
+		tabletest.Put(t, tables, tables.Services, tabletest.Shop("east", 1, "100.64.64.9"))
+
+		for _, tls := range []*routing.BackendTLS{nil, {Hostname: "shop"}} {
+			backend := routing.Backend{ServicePort: shopPort, Weight: 1, TLS: tls}
+			tabletest.Put(t, tables, tables.GatewayRoutes,
+				routeTo(routing.KindHTTPRoute, "a", routing.Parent{Service: shopPort}, backend))
+			synctest.Wait()
+
+			f := tables.FrontendsOf(tables.DB.ReadTxn(), shopPort.Service)[0].Object
+			if !f.L7 || f.Restricted || f.ProxyOnly() != (tls != nil) {
+				t.Errorf("with the TLS settings %v: got %+v", tls, f)
+			}
+		}
+	})
+}
+
 func TestUDPRouteDoesNotBypassARestriction(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		tables := tabletest.New(t)

@@ -63,6 +63,9 @@ func usesOf(r *routing.Route) (all []portUse) {
 			if r.AllFrontends && p.Clients == "" {
 				all = append(all, portUse{p.Service, lb.AllFrontends})
 			}
+			if p.Clients == "" && r.Encrypts() {
+				all = append(all, portUse{p.Service, lb.Encrypted})
+			}
 			use |= lb.MeshBackend
 			if len(r.Filters) > 0 { // Gateways run these too.
 				use |= lb.GatewayBackend

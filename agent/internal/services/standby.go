@@ -21,7 +21,7 @@ func standBy(h *cilium.Handover, view *lb.ServiceView, frontends []lb.Frontend) 
 	if own := view.Of(view.Self); own != nil && lb.InClusterMesh(own) && !h.Covers(own.Name.String()) {
 		for i, f := range frontends {
 			// Cilium knows neither shadow addresses, peers' cluster IPs nor access controls.
-			frontends[i].PolicyOnly = !f.L7 && f.Cluster == view.Self && !f.Restricted
+			frontends[i].PolicyOnly = !f.L7 && f.Cluster == view.Self && !f.ProxyOnly()
 		}
 	}
 }

@@ -48,7 +48,7 @@ func (t *translation) backend(field *node) routing.Backend {
 		b.Service, b.Invalid = c.service, err.Error()
 	}
 	if b.Invalid != "" {
-		return routing.Backend{ServicePort: b.ServicePort, Weight: 1, Invalid: b.Invalid}
+		return routing.Backend{ServicePort: b.ServicePort, Weight: 1, Invalid: b.Invalid, TLS: b.TLS.Placeholder()}
 	}
 	return b
 }

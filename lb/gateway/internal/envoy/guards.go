@@ -17,8 +17,8 @@ var openExtension = regexp.MustCompile(`^(type\.googleapis\.com/)?(` +
 // mentionsGuard finds a filter's name or type, and configuration in a string.
 var mentionsGuard = regexp.MustCompile(`envoy\.(extensions\.)?filters\.|direct_?[rR]esponse`)
 
-// mayGuard reports whether a rejected spec may have an access control. It assumes
-// nothing about the structure, because any part may be misspelled or misplaced.
+// mayGuard reports whether a rejected spec may have an access control, or protect requests in
+// another way. It assumes nothing about the structure, because any part may be misspelled or misplaced.
 func mayGuard(spec *node) bool { return guardsBelow(spec, false) }
 
 // guardsBelow examines a value. In a cluster, only filters can restrict clients.
@@ -27,7 +27,7 @@ func guardsBelow(n *node, inCluster bool) bool {
 		switch key := plainKey(n.name); {
 		case key == "accesslog" || key == "tracing":
 			return false
-		case strings.HasSuffix(key, "filters") && hasGuardingFilter(n), !inCluster && isGuardField(key, n):
+		case strings.HasSuffix(key, "filters") && hasGuardingFilter(n), !inCluster && isGuardField(key, n), protectsRequests(key, n):
 			return true
 		}
 	}
@@ -71,8 +71,21 @@ func isGuardField(key string, n *node) bool {
 		}
 		plain := len(n.fields) == 1 && protocol != nil && protocol.value == "raw_buffer"
 		return n.fields == nil || (len(n.fields) > 0 && !plain)
-	case "directresponse", "filterchainmatcher", "transportsocket", "ratelimits":
+	case "directresponse", "filterchainmatcher", "ratelimits":
 		return !n.isEmptyList()
+	}
+	return false
+}
+
+// protectsRequests reports whether a field encrypts requests, or keeps a client from forging a header.
+func protectsRequests(key string, n *node) bool {
+	switch key {
+	case "transportsocket", "transportsocketmatches", "requestheaderstoremove":
+		return !n.isEmptyList()
+	case "appendaction":
+		action, _ := n.value.(string)
+		list := n.parent.parent
+		return strings.HasPrefix(action, "OVERWRITE") && list != nil && plainKey(list.name) == "requestheaderstoadd"
 	}
 	return false
 }
