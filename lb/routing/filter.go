@@ -106,6 +106,8 @@ type Mirror struct {
 	Backend     Backend `json:"backend"`
 	Numerator   int32   `json:"numerator"`
 	Denominator int32   `json:"denominator"`
+	// Shadow appends "-shadow" to the name in the copy's Host, as Envoy does.
+	Shadow bool `json:"shadow,omitempty"`
 }
 
 // CORS responds to preflight requests and adds CORS headers to responses. The

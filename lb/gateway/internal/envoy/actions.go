@@ -111,16 +111,14 @@ func (t *translation) mirrors(level *node, outer []routing.Filter) (filters []ro
 	}
 	for _, n := range policies {
 		n.harmless("trace_sampled")
-		if !n.get("disable_shadow_host_suffix_append").flag(false) {
-			n.approximate(`the copy's Host does not get the suffix "-shadow": set disable_shadow_host_suffix_append`)
-		}
+		shadow := !n.get("disable_shadow_host_suffix_append").flag(false)
 		numerator := 1
 		denominator := 1
 		if fraction := n.get("runtime_fraction"); fraction != nil {
 			numerator, denominator = fraction.fraction()
 		}
 		if b := t.backend(n.need("cluster")); b.Invalid == "" && numerator > 0 {
-			m := &routing.Mirror{Backend: b, Numerator: int32(numerator), Denominator: int32(denominator)}
+			m := &routing.Mirror{Backend: b, Numerator: int32(numerator), Denominator: int32(denominator), Shadow: shadow}
 			filters = append(filters, routing.Filter{Mirror: m})
 		}
 	}

@@ -108,8 +108,6 @@ func TestFindings(t *testing.T) {
 
 		{config{routes: action("retry_policy: {retry_on: 'unavailable,5xx'}")}, differs,
 			routePath + ".route.retry_policy.retry_on: condition unavailable"},
-		{config{routes: action("request_mirror_policies: [{cluster: default/b}]")}, differs,
-			routePath + ".route.request_mirror_policies[0]: "},
 		{config{cluster: "health_checks: [{}]"}, differs, clusterPath + ".health_checks: it is ignored"},
 		{config{cluster: "edsClusterConfig: {serviceName: 'default/a:81'}"}, differs,
 			clusterPath + ".edsClusterConfig.serviceName: Service default/a has no TCP port 81"},

@@ -78,7 +78,8 @@ func (t *translation) retryPolicy(n *node, outer retryPolicy) (p retryPolicy) {
 	case !resets && len(p.Codes) == 0:
 		p.Retry = routing.Retry{}
 	case !resets && p.Attempts > 0:
-		on.approximate("requests are also retried after a reset or a per_try_timeout")
+		p.OnlyIdempotent = true
+		on.approximate("idempotent requests are also retried after a reset or a per_try_timeout")
 	}
 	return p
 }

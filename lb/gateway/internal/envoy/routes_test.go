@@ -157,14 +157,32 @@ func TestMirror(t *testing.T) {
 	m := serve(t, false, config{
 		host: "request_mirror_policies: [{cluster: default/b, disable_shadow_host_suffix_append: true}]",
 		routes: join(`{match: {prefix: /never}, route: {cluster: default/a, request_mirror_policies: [
-			{cluster: default/b, runtime_fraction: {default_value: {numerator: 0}}}]}}`, everything),
+			{cluster: default/b, runtime_fraction: {default_value: {numerator: 0}}}]}}`,
+			"{match: {prefix: /shadow}, route: {cluster: default/a, request_mirror_policies: [{cluster: default/b}]}}",
+			everything),
 	}, service{name: "b", handlers: []http.HandlerFunc{func(_ http.ResponseWriter,
 		r *http.Request) {
-		copies <- r.RequestURI
+		copies <- r.Host + r.RequestURI
 	}}})
 	m.expect("a /never", "GET web/never")
 	m.expect("a /copied", "GET web/copied")
-	want(t, "the copy", <-copies, "/copied")
+	want(t, "the copy", <-copies, "web/copied")
+
+	m.expect("a /shadow", "GET web:80/shadow")
+	want(t, "the copy by default", <-copies, "web-shadow:80/shadow")
+}
+
+func TestRetryByStatusDoesNotRepeatAnUnansweredPOST(t *testing.T) {
+	var executed atomic.Int32
+	aborts := func(http.ResponseWriter, *http.Request) {
+		executed.Add(1)
+		panic(http.ErrAbortHandler)
+	}
+	m := serve(t, false, config{routes: action("retry_policy: {retry_on: retriable-4xx, num_retries: 3}")},
+		service{name: "a", handlers: []http.HandlerFunc{aborts, aborts}})
+
+	m.expect("502", "POST web/")
+	want(t, "executions", executed.Load(), int32(1))
 }
 
 func TestRetriesAndTimeouts(t *testing.T) {

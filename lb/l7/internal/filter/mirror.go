@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"net/url"
+	"strings"
 	"sync"
 	"time"
 )
@@ -40,14 +41,14 @@ func (all *steps) mirror(r *request) {
 			continue
 		}
 		if to, ok := all.list[i].backend.destination(r, r.message.Protocol()); ok {
-			copyTo(r, to)
+			copyTo(r, to, m.Shadow)
 		} else {
 			r.conn.f.cfg.Observer.MirrorDropped()
 		}
 	}
 }
 
-func copyTo(r *request, to destination) {
+func copyTo(r *request, to destination, shadow bool) {
 	host := r.plan.Host
 	target := r.plan.Path
 	if len(host) == 0 {
@@ -63,6 +64,10 @@ func copyTo(r *request, to destination) {
 	}
 
 	request := &http.Request{Method: string(r.Method), URL: u, Host: string(host)}
+	if shadow {
+		request.Host = shadowHost(request.Host)
+	}
+
 	request.Header = editedHeaders(r.message, r.plan)
 	size := mirrorOverhead + len(target)
 	for name, values := range request.Header {
@@ -74,6 +79,14 @@ func copyTo(r *request, to destination) {
 	if m := (&mirrored{f: r.conn.f, to: to, request: request}); m.charge(size) {
 		r.plan.Mirrors = append(r.plan.Mirrors, m)
 	}
+}
+
+// shadowHost returns the Host by which a backend tells Envoy's copies from real requests.
+func shadowHost(host string) string {
+	if strings.Count(host, ":") == 1 {
+		return strings.Replace(host, ":", "-shadow:", 1)
+	}
+	return host + "-shadow"
 }
 
 // charge reserves memory, or drops the copy.
