@@ -69,7 +69,7 @@ func TestIngressFailsClosed(t *testing.T) {
 		"auth-type: basic", "auth-secret: users", "auth-tls-secret: shop/ca", "auth-proxy-set-headers: x", "auth-of-the-future: x", "auth-signin: /in",
 		"configuration-snippet: deny all", "server-snippet: x", "satisfy: any", "enable-modsecurity: true", "enable-owasp-core-rules: true", "proxy-ssl-verify: on",
 		"whitelist-source-range: 10.0.0.0/8,10/8", "allowlist-source-range: ", "denylist-source-range: x", "whitelist-source-ranges: 10.0.0.0/8",
-		"limit-rps: many", "backend-protocol: HTTPZ", "rewrite-target: /$uri", "permanent-redirect: g",
+		"limit-rps: many", "global-rate-limit: 10", "custom-http-errors: 5xx", "backend-protocol: HTTPZ", "rewrite-target: /$uri", "permanent-redirect: g",
 		"auth-url: ", "auth-url: ftp://g.example", "auth-url: http://$host.example/", "auth-url: http://g.example/$remote_user", "auth-url: http://nope.auth.svc/",
 		"auth-url: http://127.0.0.1:9000/", "auth-url: http://[fe80::1]/", "auth-url: http://localhost/", "auth-url: http://g.example; auth-method: BREW",
 		"ingress.kubernetes.io/auth-type: basic", "traefik.ingress.kubernetes.io/router.middlewares: login",
@@ -102,6 +102,16 @@ func TestIngressWarnsAndServes(t *testing.T) {
 			w.expect("http://h/x", "a")
 		})
 	}
+}
+
+func TestInvalidAnnotationsAllowNoMore(t *testing.T) {
+	annotated(t, "@proxy-body-size: 10mb").expectRule("https://h/x", "'maxBody':1048576")
+	annotated(t, `{@enable-cors: "true", @cors-allow-methods: "GET, PO ST"}`).expectRule("https://h/x", "'methods':['GET']")
+}
+
+func TestIngressCachingHeadersNeedAlwaysForErrors(t *testing.T) {
+	annotated(t, `@configuration-snippet: "add_header Cache-Control max-age=9;"`).expectRule("https://h/x", "'ifSuccessful':true")
+	annotated(t, `@configuration-snippet: "add_header Cache-Control no-store always;"`).expectRule("https://h/x", "!ifSuccessful")
 }
 
 func TestIngressCanary(t *testing.T) {

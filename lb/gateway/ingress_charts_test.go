@@ -253,7 +253,6 @@ func TestRejectedAnnotationsNameAReplacement(t *testing.T) {
 		"@mirror-target: http://sso.auth.svc$request_uri":                 {"a", "add a ReferenceGrant"},
 		"@proxy-ssl-secret: other/client":                                 {"a", "no client certificate"},
 		`@configuration-snippet: "gzip on;"`:                              {"a", "RoutePolicy's compression"},
-		`@configuration-snippet: "add_header Cache-Control max-age=9;"`:   {"a", "error responses"},
 	} {
 		t.Run(annotations, func(t *testing.T) {
 			w := annotated(t, annotations)

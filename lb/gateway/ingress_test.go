@@ -34,7 +34,7 @@ func TestIngressMatching(t *testing.T) {
 		"specific as in Cilium":     {"kubernetes.io/ingress.class: cilium; h ImplementationSpecific /v[0-9]+ a", []string{"h/v1", "a", "h/v1/x", "404", "h/V1", "404"}},
 		"use-regex":                 {ingressNginx + "use-regex: true; h Prefix /foo a; h Prefix /foo/.+ b", []string{"h/FOObar", "a", "h/foo/x", "b"}},
 		"regex and a longer prefix": {ingressNginx + "rewrite-target: /$1; h Prefix /(.*) a | h Prefix /api/v1 b", []string{"h/x", "a", "h/api/v1/x", "b"}},
-		"invalid regex":             {ingressNginx + "use-regex: true; h Prefix /(?!x) a; h Prefix /y b", []string{"h/z", "404", "h/y", "b"}},
+		"invalid regex":             {ingressNginx + "use-regex: true; h Prefix /(?!x) a; h Prefix /y b", []string{"h/z", "503", "h/y", "b"}},
 		"invalid regex that guards": {
 			"h Prefix / a | " + ingressNginx + "allowlist-source-range: 10.0.0.0/8; h ImplementationSpecific /admin/(?!public) a",
 			[]string{"h/admin/x", "503", "h/other", "a"},

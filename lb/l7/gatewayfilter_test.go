@@ -234,6 +234,27 @@ func TestGatewayAsksForAuthorization(t *testing.T) {
 	})
 }
 
+func TestGatewayKeepsCachingHeadersOffErrors(t *testing.T) {
+	e := newEdge(t, nil, plain)
+	web := e.httpService(t, "web", func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/error" {
+			w.WriteHeader(http.StatusInternalServerError)
+		}
+	}, nil)
+	caching := routing.Filter{ResponseHeaders: &routing.HeaderEdit{
+		Add: []routing.Header{{Name: "cache-control", Value: "max-age=9"}}, IfSuccessful: true,
+	}}
+	denial := routing.Filter{Respond: &routing.Respond{Status: http.StatusForbidden}}
+	e.route(routing.KindHTTPRoute, "web", under("/", web, caching), under("/denied", web, caching, denial))
+
+	bothVersions(t, func(t *testing.T, http2 bool) {
+		c := clientOf(t, e.address, http2, nil)
+		for path, wanted := range map[string]string{"/": "max-age=9", "/error": "", "/denied": ""} {
+			want(t, path, send(t, c, "GET http://a.test"+path).Header.Get("Cache-Control"), wanted)
+		}
+	})
+}
+
 func TestGatewayMirrorsWithoutWaiting(t *testing.T) {
 	e := newEdge(t, nil, plain)
 	copies := make(chan seen, 8)

@@ -55,6 +55,8 @@ type HeaderEdit struct {
 	// Variables expands [Variables] in the values. As in nginx, a header whose
 	// value is then empty is not sent.
 	Variables bool `json:"variables,omitempty"`
+	// IfSuccessful limits a response's edit to a backend's successes and redirects.
+	IfSuccessful bool `json:"ifSuccessful,omitempty"`
 }
 
 // Conditional reports whether the edit depends on the headers of the message.

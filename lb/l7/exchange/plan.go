@@ -74,6 +74,8 @@ type Plan struct {
 	// Request and Response are applied in order. Response also applies to the
 	// proxy's own responses, but not to 1xx other than 101, nor to trailers.
 	Request, Response []Edit
+	// IfSuccessful has the edits that [Plan.Receive] adds to Response, unless the backend reports an error.
+	IfSuccessful []Edit
 	// Conditional is set if Response has edits that [Plan.Receive] must resolve.
 	Conditional bool
 	// Screen is set for clients from outside the mesh. It removes more of the

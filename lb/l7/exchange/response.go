@@ -25,7 +25,8 @@ type Response struct {
 
 // Inspects reports whether the engine has to call [Plan.Receive]. p may be nil.
 func (p *Plan) Inspects() bool {
-	return p != nil && (p.Served != nil || p.Pages != nil || p.Compression != nil || p.NamesServer || p.Conditional)
+	return p != nil && (p.Served != nil || p.Pages != nil || p.Compression != nil || p.NamesServer || p.Conditional ||
+		p.IfSuccessful != nil)
 }
 
 // Receive completes p.Response for a backend's response that will be forwarded.
@@ -41,6 +42,9 @@ func (p *Plan) Receive(r Response, field func(name string) []byte) (page []byte,
 
 	edits := len(p.Response)
 	defer func() { p.received = len(p.Response) - edits }()
+	if r.Status < http.StatusBadRequest {
+		p.Response = append(p.Response, p.IfSuccessful...)
+	}
 	if p.Served != nil {
 		p.Served(r.Endpoint, p)
 	}

@@ -143,8 +143,11 @@ func (t *translation) oneOf(a annotation, choices ...string) string {
 	return ""
 }
 
-// size parses nginx's notation of a number of bytes.
-func (t *translation) size(a annotation) int64 {
+// nginxBodySize is ingress-nginx's default limit, which it also uses in place of an invalid one.
+const nginxBodySize = 1 << 20
+
+// bodySize parses a limit in nginx's notation of a number of bytes.
+func (t *translation) bodySize(a annotation) int64 {
 	if !a.set() {
 		return 0
 	}
@@ -159,8 +162,8 @@ func (t *translation) size(a annotation) int64 {
 	}
 	n, err := strconv.ParseInt(digits, 10, 64)
 	if err != nil || n < 0 || n > math.MaxInt64>>shift {
-		t.invalid(a, "a size such as 1024, 512k, 8m or 1g")
-		return 0
+		t.warn(ReasonInvalid, "annotation %s %s. It is treated as 1m", a.key, a.mustBe("a size such as 1024, 512k, 8m or 1g"))
+		return nginxBodySize
 	}
 	return n << shift
 }

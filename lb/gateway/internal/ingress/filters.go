@@ -18,7 +18,7 @@ func (t *translation) filters(s *settings, host string, m routing.Match) ([]rout
 	filters := slices.Concat(
 		t.httpsFilter(s, host), s.hostFilters(), admission, s.location.early(),
 		filterIf(s.cors != nil, routing.Filter{CORS: s.cors}),
-		editFilter(s.location.response, true), editFilter(s.responseHeaders, true),
+		editFilter(s.location.response, true), editFilter(s.location.caching, true), editFilter(s.responseHeaders, true),
 	)
 	if s.redirect != nil {
 		return append(filters, routing.Filter{Redirect: s.redirect}), nil
@@ -56,7 +56,7 @@ func (s *settings) hostFilters() []routing.Filter {
 }
 
 func (s *settings) serverHeaders() []routing.Filter {
-	return append(s.server.early(), editFilter(s.server.response, true)...)
+	return slices.Concat(s.server.early(), editFilter(s.server.response, true), editFilter(s.server.caching, true))
 }
 
 // authentication returns the filters for basic and external authentication.

@@ -78,7 +78,7 @@ var (
 		-(real-ip|trusted-prox[a-z]*|forwarded-(for|headers?)|proxy-protocol)-.*
 
 		-auth-(cache|keepalive|realm|secret-type|always-set-cookie|request-redirect)- -modsecurity-transaction-id-
-		-proxy-ssl-verify-depth- -global-rate-limit-.* -limit-rate- -stream-snippet-
+		-proxy-ssl-verify-depth- -limit-rate- -stream-snippet-
 	`)
 
 	// opening marks a switch about the public.

@@ -136,10 +136,10 @@ func (t *translation) rules(s *settings) {
 			if m, ok := t.match(p, s, rewrites); ok {
 				rule.Matches = append([]routing.Match{m}, t.stringPrefix(p, m, s)...)
 				t.add(rule, p.Backend, s)
-			} else if s.guarded() || t.closed != nil {
-				// Its requests would fall through to a rule without the controls.
+			} else if s.canary == nil || s.guarded() || t.closed != nil {
+				// Its requests would fall through to another backend, or to a rule without the controls.
 				rule.Matches = []routing.Match{{Path: literalStart(p.Path), PathType: routing.RegexPrefix}}
-				rule.Closed = &routing.Closed{Status: http.StatusServiceUnavailable, Reason: "a path with access controls is invalid"}
+				rule.Closed = &routing.Closed{Status: http.StatusServiceUnavailable, Reason: "a path is invalid"}
 				t.Rules = append(t.Rules, rule)
 			}
 		}
@@ -172,7 +172,7 @@ func (t *translation) match(p path, s *settings, rewrites bool) (routing.Match, 
 	}
 	if m.PathType == routing.Regex || m.PathType == routing.RegexPrefix {
 		if err := t.CheckRegex(m.Path); err != nil {
-			t.warn(ReasonRule, "a path is not served: %v", err)
+			t.warn(ReasonRule, "a path is not served, and the requests that it may mean get 503: %v", err)
 			return m, false
 		}
 	} else if m.Path[0] != '/' {

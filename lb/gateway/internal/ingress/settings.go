@@ -77,7 +77,7 @@ func (t *translation) settings() *settings {
 		redirectTLS: t.flag(t.get(cilium+"force-https", ciliumOld+"force-https", nginx+"ssl-redirect"), true, true),
 		redirectAll: t.flag(t.get(nginx+"force-ssl-redirect"), false, true),
 		regex:       t.flag(t.get(nginx+"use-regex"), false, false),
-		maxBody:     t.size(t.get(nginx + "proxy-body-size")),
+		maxBody:     t.bodySize(t.get(nginx + "proxy-body-size")),
 		protocol:    t.protocol(),
 		sources:     t.sources(), limits: t.limits(), cors: t.cors(), auth: t.auth(), basic: t.basicAuth(),
 		session: t.session(), canary: t.canary(),
@@ -243,11 +243,11 @@ func (t *translation) cors() *routing.CORS {
 	tokens := func(name, otherwise string) []string {
 		a := t.get(nginx + name)
 		items := list(cmp.Or(a.value, otherwise))
-		if slices.ContainsFunc(items, func(item string) bool { return !httpguts.ValidHeaderFieldName(item) }) {
-			t.invalid(a, "a comma-separated list of names")
-			return list(otherwise)
+		isInvalid := func(item string) bool { return !httpguts.ValidHeaderFieldName(item) }
+		if slices.ContainsFunc(items, isInvalid) { // The default list could allow more than was meant.
+			t.warn(ReasonInvalid, "annotation %s %s. Only its valid names apply", a.key, a.mustBe("a comma-separated list of names"))
 		}
-		return items
+		return slices.DeleteFunc(items, isInvalid)
 	}
 	origins := t.get(nginx + "cors-allow-origin")
 	c := &routing.CORS{

@@ -29,6 +29,7 @@ func UnreadEffects(ing *networkingv1.Ingress, services map[lb.Name]map[string]st
 
 	var s settings
 	t.loadBalancer()
+	t.errorPages()
 	t.reportUnread(&s)
 
 	if t.closed != nil {

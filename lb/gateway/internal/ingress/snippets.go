@@ -26,6 +26,8 @@ type snippet struct {
 	input, request routing.HeaderEdit
 	// hidden removes only the backend's headers, and so precedes CORS.
 	hidden, response routing.HeaderEdit
+	// caching has the headers that would make caches keep an error.
+	caching routing.HeaderEdit
 	// host replaces the Host header.
 	host string
 	// keepsAuthorization is set if the client's credentials reach the backend.
@@ -176,12 +178,15 @@ func (r *snippetReader) addHeader(args []string) error {
 	if value == "" || passesCookies {
 		return nil
 	}
+
+	edit := &r.response
 	if !always && (name == "cache-control" || name == "expires") {
-		r.warn(ReasonUnsupported, "annotation %s adds the header %s, which unlike in nginx also applies to error "+
-			"responses. Have the backend set it, or accept that by adding \"always\"", r.key, args[0])
+		edit = &r.caching
+		edit.IfSuccessful = true
 	}
-	r.response.Add = append(r.response.Add, routing.Header{Name: name, Value: value})
-	r.response.Variables = r.response.Variables || strings.Contains(value, "$")
+
+	edit.Add = append(edit.Add, routing.Header{Name: name, Value: value})
+	edit.Variables = edit.Variables || strings.Contains(value, "$")
 	return checkHeader(name, value)
 }
 

@@ -163,7 +163,8 @@ func (t *translation) errorPages() *routing.ErrorPages {
 	for _, item := range list(a.value) {
 		status, err := strconv.Atoi(item)
 		if err != nil || status < 400 || status > 599 {
-			t.invalid(a, "a comma-separated list of statuses from 400 to 599")
+			// The backend's own error pages may show what clients must not see.
+			t.close(a.key, a.mustBe("a comma-separated list of statuses from 400 to 599"))
 			return nil
 		}
 		statuses = append(statuses, status)

@@ -182,6 +182,8 @@ func (s *step) apply(r *request) {
 				return message.Field(name) != nil
 			})
 		}
+	case s.ResponseHeaders != nil && s.ResponseHeaders.IfSuccessful:
+		r.plan.IfSuccessful = append(r.plan.IfSuccessful, s.editsFor(r, s.ResponseHeaders)...)
 	case s.ResponseHeaders != nil:
 		r.plan.Response = append(r.plan.Response, s.editsFor(r, s.ResponseHeaders)...)
 		r.plan.Conditional = r.plan.Conditional || s.ResponseHeaders.Conditional()
