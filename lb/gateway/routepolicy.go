@@ -37,7 +37,8 @@ type routePolicy struct {
 	settings []setting
 	// direct has the items of directClients, also if the policy is closed.
 	direct []json.RawMessage
-	// controlBytes and settingBytes are what each copy adds to a row.
+	// controlBytes and settingBytes are what each copy adds to a row. The former
+	// includes the settings that protect.
 	controlBytes, settingBytes int
 }
 
@@ -45,6 +46,13 @@ type routePolicy struct {
 type setting struct {
 	field  string
 	filter routing.Filter
+	// protects is as in [routepolicy.Protects].
+	protects bool
+}
+
+// hasSetting reports whether the policy has a setting that protects, or one that does not.
+func (p *routePolicy) hasSetting(protects bool) bool {
+	return slices.ContainsFunc(p.settings, func(s setting) bool { return s.protects == protects })
 }
 
 // restricts reports whether the policy is meant to keep some requests out.
@@ -105,17 +113,21 @@ func resolveRoutePolicy(r *run, id routing.ID) {
 	if p.controlBytes > maxPolicyBytes {
 		err = fmt.Errorf("its access controls take %d bytes, and the limit is %d", p.controlBytes, maxPolicyBytes)
 	}
-	if err = cmp.Or(malformed, err); err != nil {
+	settings, invalid, unprotected := b.settings(&spec.Settings, o.Spec)
+	if err = cmp.Or(malformed, err, unprotected); err != nil {
 		p.closed = asProblem(err)
 		p.controlBytes = 0
 	} else {
-		var invalid []error
 		p.controls = controls
-		p.settings, invalid = b.settings(&spec.Settings)
+		p.settings = settings
 		ignored = append(ignored, invalid...)
 	}
 	for _, s := range p.settings {
-		p.settingBytes += encodedSize(s.filter)
+		if s.protects {
+			p.controlBytes += encodedSize(s.filter)
+		} else {
+			p.settingBytes += encodedSize(s.filter)
+		}
 	}
 	resolved := resolvedPolicy{routePolicy: p, targets: targets, unresolved: b.unresolved}
 	for _, err := range ignored {

@@ -31,7 +31,7 @@ type targetState struct {
 	// closedParts says, by section, where they reject everything although they are
 	// valid. The key "" is for parts without a name.
 	closedParts map[string]string
-	// noSettings is set if the settings do not fit in the row.
+	// noSettings is set if the settings do not fit in the row. Those that protect stay.
 	noSettings bool
 	// bypass says how clients can avoid the access controls.
 	bypass string
@@ -92,10 +92,10 @@ func (s *policySet) fit(uses []string, limit int) {
 	}
 }
 
-// tooLarge closes the target, if it has an access control.
+// tooLarge closes the target, if it has an access control or a setting that protects.
 func (s *policySet) tooLarge() {
 	s.state.noSettings = true
-	if slices.ContainsFunc(s.policies, func(p attachedPolicy) bool { return p.restricts() }) {
+	if slices.ContainsFunc(s.policies, func(p attachedPolicy) bool { return p.restricts() || p.hasSetting(true) }) {
 		s.state.closed = cmp.Or(s.state.closed, problemf(gatewayv1.PolicyReasonInvalid,
 			"%s is too large with a copy of its policies for each rule or listener: split it", s.target))
 	}
@@ -142,7 +142,8 @@ func (s *policySet) at(section string) (out sectionPolicy) {
 		out.closed = cmp.Or(out.closed, p.closing())
 		out.controls = append(out.controls, countedAt(s.target, p.controls)...)
 		for _, own := range p.settings {
-			if !s.state.noSettings && (own.field == fieldMaxBodySize || s.winner(section, own.field).age == p.age) {
+			fits := own.protects || !s.state.noSettings
+			if fits && (own.field == fieldMaxBodySize || s.winner(section, own.field).age == p.age) {
 				out.settings = append(out.settings, own)
 			}
 		}

@@ -2,6 +2,7 @@ package gateway
 
 import (
 	"cmp"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"regexp"
@@ -26,17 +27,24 @@ const (
 	defaultCompressMin = 1 << 10
 )
 
-// settings returns the valid settings, and an error for each of the others.
-func (b *policyBuilder) settings(spec *routepolicy.Settings) (all []setting, invalid []error) {
+// settings returns the valid settings, and an error for each of the others. fatal is that of
+// the first one that protects. raw is the whole spec.
+func (b *policyBuilder) settings(spec *routepolicy.Settings, raw []byte) (all []setting, invalid []error, fatal error) {
+	var fields map[string]json.RawMessage
+	_ = json.Unmarshal(raw, &fields) // It has been parsed, or is empty.
+
 	add := func(field string, present bool, build func(f *routing.Filter) error) {
 		if !present {
 			return
 		}
-		s := setting{field: field}
-		if err := build(&s.filter); err != nil {
-			invalid = append(invalid, inField(field, err))
-		} else {
+		s := setting{field: field, protects: routepolicy.Protects(field, fields[field])}
+		switch err := inField(field, build(&s.filter)); {
+		case err == nil:
 			all = append(all, s)
+		case s.protects:
+			fatal = cmp.Or(fatal, err)
+		default:
+			invalid = append(invalid, err)
 		}
 	}
 	add(fieldMaxBodySize, spec.MaxBodySize != nil, func(f *routing.Filter) (err error) {
@@ -67,7 +75,7 @@ func (b *policyBuilder) settings(spec *routepolicy.Settings) (all []setting, inv
 		f.Compression, err = compression(spec.Compression)
 		return err
 	})
-	return all, invalid
+	return all, invalid, fatal
 }
 
 var (

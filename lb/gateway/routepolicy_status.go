@@ -110,7 +110,7 @@ func (p resolvedPolicy) verdictAt(r *run, t policyTarget) targetStatus {
 			v = v.closing(v.rejected)
 		}
 		return v
-	case !p.restricts():
+	case !p.restricts() && (state.closed == nil || !p.hasSetting(true)):
 	case p.closed != nil, state.closed != nil:
 		return v.closing(cmp.Or(p.closed, state.closed))
 	default:
@@ -122,10 +122,10 @@ func (p resolvedPolicy) verdictAt(r *run, t policyTarget) targetStatus {
 			v.bypass = &problem{ReasonBypass, state.bypass}
 		}
 	}
-	if state.noSettings && len(p.settings) > 0 {
+	if state.noSettings && p.hasSetting(false) {
 		v.ignored = problemf(gatewayv1.PolicyReasonInvalid,
-			"ignored: all settings, because %s is too large with a copy of them for each rule or listener", t.id)
-		if len(p.controls) == 0 {
+			"ignored: the settings that protect nothing, because %s is too large with a copy of them for each rule or listener", t.id)
+		if len(p.controls) == 0 && !p.hasSetting(true) {
 			v.rejected = v.ignored
 		}
 		return v

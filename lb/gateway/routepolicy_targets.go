@@ -68,7 +68,7 @@ func (g *listenerGroup) applyPolicies(r *run, id routing.ID) {
 		}
 	}
 	if inherited.state.noSettings {
-		r.warn(r.object(id), "SettingsIgnored", "the settings of the RoutePolicies of %s are ignored, because a copy "+
+		r.warn(r.object(id), "SettingsIgnored", "some settings of the RoutePolicies of %s are ignored, because a copy "+
 			"for each listener is too large", g.gateway)
 	}
 	own.state.unserved = g.rejected != nil

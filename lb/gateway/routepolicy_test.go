@@ -214,7 +214,7 @@ func TestFaultyTargetRefsClose(t *testing.T) {
 func TestInvalidSettingOnlyWarns(t *testing.T) {
 	c := newCluster(t, standalone, gatewayWith(httpListener), routeWith("HTTPRoute", toWeb))
 	for _, setting := range []string{
-		"hsts: {maxage: 1h}", "hsts: 1", "maxBodySize: 1e99", "maxBodySize: 0", "compression: {encodings: [br]}",
+		"hsts: {maxage: 1h}", "hsts: 1", "compression: {encodings: [br]}",
 		"requestID: {header: Host}", "errorPages: [{statuses: [200]}]", "errorPages: [{statuses: [404], bodyFrom: {name: nope}}]",
 	} {
 		c.apply(routePolicyOn("p", "HTTPRoute r", allowOffice+", "+setting))
@@ -223,6 +223,19 @@ func TestInvalidSettingOnlyWarns(t *testing.T) {
 		c.apply(routePolicyOn("p", "HTTPRoute r", setting))
 		c.expectRules("HTTPRoute r", "")
 		c.expect("RoutePolicy p", "Accepted=False/Invalid "+notClosed)
+	}
+}
+
+func TestInvalidSettingThatProtectsCloses(t *testing.T) {
+	c := newCluster(t, standalone, gatewayWith(httpListener), routeWith("HTTPRoute", toWeb))
+	for _, setting := range []string{
+		"maxBodySize: 1e99", "maxBodySize: 0", "maxBodySize: 10mb", "minTransferRate: {}", "compression: {disabled: 'true'}",
+		"errorPages: [{statuses: [500], includeBackends: true, bodyFrom: {name: nope}}]",
+		"errorPages: [{statuses: [5xx], includeBackends: true}]",
+	} {
+		c.apply(routePolicyOn("p", "HTTPRoute r", setting))
+		c.expectRules("HTTPRoute r", "503 guards=true")
+		c.expect("RoutePolicy p", "Accepted=False/Invalid "+isClosed)
 	}
 }
 
@@ -350,6 +363,13 @@ func TestLargePolicies(t *testing.T) {
 		routePolicyOn("p", "HTTPRoute r", allowOffice+", errorPages: [{statuses: [404], "+page+"}]"))
 	c.expectRules("HTTPRoute r", slices.Repeat([]string{"sources"}, 16)...)
 	c.expect("RoutePolicy p", "Accepted=True/Accepted PartiallyInvalid=True/Invalid")
+
+	c.apply(routePolicyOn("p", "HTTPRoute r", "maxBodySize: 1Ki, errorPages: [{statuses: [404], "+page+"}]"))
+	c.expectRules("HTTPRoute r", slices.Repeat([]string{"transfer"}, 16)...)
+	c.apply(routePolicyOn("p", "HTTPRoute r", "errorPages: [{statuses: [500], includeBackends: true, "+page+"}]"))
+	c.expectRules("HTTPRoute r", slices.Repeat([]string{"503 guards=true"}, 16)...)
+	c.expect("RoutePolicy p", isClosed)
+
 	c.apply(routePolicyOn("p", "HTTPRoute r", "directResponse: {status: 200, "+page+"}"))
 	c.expectRules("HTTPRoute r", slices.Repeat([]string{"503 guards=true"}, 16)...)
 	c.expect("RoutePolicy p", isClosed)

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"reflect"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -14,8 +15,8 @@ import (
 )
 
 // Parse decodes a spec as far as possible. ignored has an error for each setting
-// that is malformed, which is then left out. fatal is set if anything else is
-// malformed or unknown, since that may be an access control. The spec then still
+// that is malformed and protects nothing, which is then left out. fatal is set if anything
+// else is malformed or unknown, since that may be an access control. The spec then still
 // has the targets that can be made out, so that they can be closed.
 func Parse(raw json.RawMessage) (spec Spec, ignored []error, fatal error) {
 	var fields map[string]json.RawMessage
@@ -28,7 +29,7 @@ func Parse(raw json.RawMessage) (spec Spec, ignored []error, fatal error) {
 		switch err := decode(one, new(Spec)); {
 		case err == nil:
 			_ = decode(one, &spec) // As above.
-		case isSetting(name):
+		case isSetting(name) && !Protects(name, fields[name]):
 			ignored = append(ignored, err)
 		default:
 			fatal = cmp.Or(fatal, err)
@@ -58,6 +59,15 @@ func isSetting(name string) bool {
 	return slices.ContainsFunc(reflect.VisibleFields(reflect.TypeFor[Settings]()), func(f reflect.StructField) bool {
 		return f.Tag.Get("json") == name
 	})
+}
+
+// protectingSwitch finds includeBackends or disabled, unless it is plainly off.
+var protectingSwitch = regexp.MustCompile(`(?i)"(include_?backends?|disabled?)"\s*:\s*[^\sf]`)
+
+// Protects reports whether a setting, given as JSON that may be malformed, limits clients or keeps
+// something from them. Like an access control, it must then not be left out.
+func Protects(name string, value json.RawMessage) bool {
+	return name == "maxBodySize" || name == "minTransferRate" || protectingSwitch.Match(value)
 }
 
 // likelyTargets reads a malformed list of targets, or a single one. Unlike the

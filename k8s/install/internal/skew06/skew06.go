@@ -62,13 +62,14 @@ func (fd Finder) Closures(ctx context.Context, o options.Options, mesh MeshState
 	imports, importsErr := fd.importClosures(ctx)
 	controls, controlsErr := fd.controlClosures(ctx, o)
 	audiences, audiencesErr := fd.audienceClosures(ctx)
+	settings, settingsErr := fd.settingClosures(ctx)
 	annotated, annotatedErr := fd.annotationClosures(ctx)
 	ingresses, ingressesErr := fd.ingressClosures(ctx, o)
 
 	all := slices.Concat(policies, gateways, ports, plugins, chained, imports, controls, audiences, annotated, ingresses, svids,
-		clientIPClosures(o, mesh.Peers), nodeServerClosures(mesh.Peers), tokenClosures(mesh.Tokens), clusterIPClosures(mesh))
+		settings, clientIPClosures(o, mesh.Peers), nodeServerClosures(mesh.Peers), tokenClosures(mesh.Tokens), clusterIPClosures(mesh))
 	return all, errors.Join(policiesErr, gatewaysErr, portsErr, pluginsErr, chainedErr, importsErr, controlsErr, audiencesErr,
-		annotatedErr, ingressesErr, svidsErr)
+		settingsErr, annotatedErr, ingressesErr, svidsErr)
 }
 
 func (fd Finder) importClosures(ctx context.Context) (lines []string, err error) {

@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	networkingv1 "k8s.io/api/networking/v1"
+	"k8s.io/apimachinery/pkg/api/meta"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/utils/ptr"
@@ -74,6 +75,29 @@ func (fd Finder) audienceClosures(ctx context.Context) (lines []string, err erro
 		policy := unstructured.Unstructured{Object: object}
 		lines = append(lines, fmt.Sprintf("RoutePolicy %s/%s will close its targets; add audiences to its jwt providers",
 			policy.GetNamespace(), policy.GetName()))
+	})
+	return lines, err
+}
+
+// settingClosures names the RoutePolicies of which 0.6.0 ignores a setting, if they have one that protects.
+func (fd Finder) settingClosures(ctx context.Context) (lines []string, err error) {
+	err = kube.Scan(ctx, fd.api, kinds.Named(routepolicy.Kind), func(object rollback.Object) {
+		var p struct {
+			Metadata struct{ Namespace, Name string }
+			Spec     map[string]json.RawMessage
+			Status   routepolicy.Status
+		}
+		text, _ := json.Marshal(object) // It was decoded from JSON.
+		if json.Unmarshal(text, &p) != nil || !meta.IsStatusConditionTrue(p.Status.Conditions, "PartiallyInvalid") {
+			return
+		}
+
+		for _, name := range slices.Sorted(maps.Keys(p.Spec)) {
+			if routepolicy.Protects(name, p.Spec[name]) {
+				lines = append(lines, fmt.Sprintf("RoutePolicy %s/%s will close its targets if %s is the setting that it ignores; "+
+					"fix what its condition PartiallyInvalid names", p.Metadata.Namespace, p.Metadata.Name, name))
+			}
+		}
 	})
 	return lines, err
 }
