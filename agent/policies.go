@@ -91,6 +91,7 @@ func (p *policiesPart) config(ctx context.Context) (_ policies.Config, err error
 		WireGuardPorts: p.cilium.wireGuardPorts, TransitPort: c.Transit.Port, PeerPorts: c.peerPorts(),
 		JoinedHost:         c.Joined,
 		SetPolicyFrontends: p.balancer.SetPolicyFrontends,
+		OnApplied:          p.balancer.SetPolicies,
 		SharesCiliumPorts:  p.cilium.sharesPorts,
 		Masquerades:        c.Masquerade.applies, Announcer: p.announcer, Ask: p.askPeer,
 		PublishDenials: func(denials identity.PodDenials) { p.own.SetPodDenials(ctx, denials) },

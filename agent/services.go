@@ -63,6 +63,7 @@ func (p *servicesPart) Start(ctx context.Context, r *runner) error {
 func (p *servicesPart) derive(_ context.Context, r *runner) error {
 	guard := services.Guard(p.cfg.Cluster.Name, p.tables, p.claims, p.channels.StoreAt)
 	p.balancer = services.New(p.tables, p.node, guard, p.refusals)
+	p.balancer.AwaitPolicies()
 	if p.cfg.LoadBalancer.Algorithm == lb.AlgorithmMaglev {
 		p.balancer.DefaultToMaglev()
 	}

@@ -183,3 +183,16 @@ func (s *Set) deniesByName(peers []ID, port uint16) bool {
 		return m.Direction == Ingress && m.Effect.Denies() && m.hasPort(TCP, port) && slices.ContainsFunc(m.Peers, isNamed)
 	})
 }
+
+// AdmitsGatewayUDP reports whether the enforced policies admit every client at a UDP listener's port.
+// No proxy sees its packets, so it can serve only all or none.
+func AdmitsGatewayUDP(policies []*Policy, port uint16) bool {
+	c := &Connection{To: End{Kind: Gateway}, Protocol: UDP, Port: port}
+	rules, isolating := rulesOf(Enforced(policies), &c.To, Ingress)
+	rules = slices.DeleteFunc(rules, func(r Cited) bool { return !r.hasPort(c) })
+
+	restricts := func(r Cited) bool { return r.Action == Deny || r.Authenticated }
+	isEveryone := func(p Peer) bool { return p.Any || p.Kind == World }
+	admitsAll := func(r Cited) bool { return r.L7 == nil && slices.ContainsFunc(r.Peers, isEveryone) }
+	return !slices.ContainsFunc(rules, restricts) && (len(isolating) == 0 || slices.ContainsFunc(rules, admitsAll))
+}

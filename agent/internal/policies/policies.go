@@ -78,6 +78,8 @@ type Config struct {
 	// SetPolicyFrontends, if set, is called with whether policies need a frontend
 	// for every cluster IP in chained mode; see lb.Frontend.PolicyOnly.
 	SetPolicyFrontends func(needed bool)
+	// OnApplied, if set, is called with the policies whenever they have been applied. It must not block.
+	OnApplied func([]*policy.Policy)
 	// EncryptInCluster, if set, is called in chained mode with whether policies need
 	// encryption between this cluster's nodes. It must not block.
 	EncryptInCluster func(needed bool)
@@ -157,6 +159,9 @@ func New(cfg Config) (*Policies, error) {
 
 	p.enforcer = newEnforcer(cfg, cfg.Maps, saved, p.declared.listed, func(now *snapshot) {
 		close(p.applied.Swap(now).replaced)
+		if cfg.OnApplied != nil && now.entries != nil {
+			cfg.OnApplied(now.policies)
+		}
 	})
 	p.declared.changed = func() {
 		p.enforcer.unsaved.Store(true)

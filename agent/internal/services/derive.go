@@ -190,6 +190,10 @@ func (b *Deriver) inputs() *table.Follow {
 			b.views.proxied.endIdle(b.dirty)
 			return nil
 		}),
+		table.When(func() <-chan struct{} { return b.udp.policies.changed }, func(statedb.ReadTxn) error {
+			b.udp.markAll()
+			return nil
+		}),
 		table.Each(t.Gateways, b.udp.onGateway),
 		table.Each(t.GatewayListeners, b.onListeners),
 		table.Each(t.GatewayRoutes, b.onGatewayRoute),

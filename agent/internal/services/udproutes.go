@@ -2,6 +2,7 @@ package services
 
 import (
 	"cmp"
+	"fmt"
 	"net/netip"
 	"slices"
 	"strconv"
@@ -16,6 +17,7 @@ import (
 	"causeway/internal/validate"
 	"causeway/lb"
 	"causeway/lb/routing"
+	"causeway/policy"
 )
 
 const (
@@ -37,6 +39,7 @@ type udpGateways struct {
 	dirty    map[routing.ID]struct{}
 	// startupEnd is the end of udpStartupGrace, and zero afterwards.
 	startupEnd time.Time
+	policies   *udpPolicies
 }
 
 func newUDPGateways() *udpGateways {
@@ -44,7 +47,7 @@ func newUDPGateways() *udpGateways {
 		listeners: map[routing.ID]*routing.Listeners{}, routes: map[routing.ID]*routing.Route{},
 		backends: map[routing.ID][]lb.Name{},
 		users:    map[lb.Name]map[routing.ID]struct{}{}, dirty: map[routing.ID]struct{}{},
-		startupEnd: time.Now().Add(udpStartupGrace),
+		startupEnd: time.Now().Add(udpStartupGrace), policies: newUDPPolicies(),
 	}
 }
 
@@ -186,9 +189,13 @@ func (w *udpWriter) syncUDPGateway(txn statedb.WriteTxn, id routing.ID) error {
 	row, _, exists := t.Gateways.Get(txn, t.Gateways.ByKey(id.String()))
 	if exists && row.Object.Serves(l4.UDP) {
 		used = []lb.Name{}
+	}
+	policies := w.udp.policies.current.Load()
+	if used != nil && policies != nil {
 		resolved.Frontends = w.udpFrontends(row.Object, name)
 	}
 
+	var closed []uint64
 	excluded := map[lb.PortKey]lb.ClusterSet{}
 	for i := range resolved.Frontends {
 		f := &resolved.Frontends[i]
@@ -199,6 +206,11 @@ func (w *udpWriter) syncUDPGateway(txn statedb.WriteTxn, id routing.ID) error {
 		}
 		number, _ := strconv.ParseUint(f.ServicePort.Port, 10, 16)
 		backends := w.udp.backendsAt(id, uint16(number))
+		if len(backends) > 0 && !policy.AdmitsGatewayUDP(*policies, uint16(number)) {
+			backends = nil
+			closed = append(closed, number)
+		}
+
 		var views []lb.ServiceView
 		for _, backend := range backends {
 			used, views = append(used, backend.Service), append(views, w.views.fullView(txn, backend.Service))
@@ -213,8 +225,14 @@ func (w *udpWriter) syncUDPGateway(txn statedb.WriteTxn, id routing.ID) error {
 	if err := w.frontends.syncFrontends(txn, name, resolved); err != nil {
 		return err
 	}
+	for _, port := range closed {
+		w.frontends.recordRejection(name, w.node.Cluster, fmt.Sprintf("UDP port %d of %s", port, id), closedByPolicy)
+	}
 	return w.targets.replaceTargets(txn, name, targets)
 }
+
+const closedByPolicy = "a policy that selects gateways admits only some clients, which cannot be enforced for UDP: " +
+	"allow the port from the entity all, and use causeway.io/source-ranges"
 
 // podsHaveFamilyOf reports whether a backend can have an address's IP family. Nodes
 // of a single-stack cluster often have addresses of both.

@@ -58,7 +58,8 @@ func (fd Finder) gatewayPolicyClosures(ctx context.Context, o options.Options) (
 	for _, p := range policies {
 		restricts := p.RestrictsGateways()
 		if restricts[policy.Ingress] {
-			lines = append(lines, p.String()+" will also restrict the clients of Gateways and Ingresses; "+
+			lines = append(lines, p.String()+" will also restrict the clients of Gateways and Ingresses, "+
+				"and close the UDP listeners that it does not open to all; "+
 				"to admit all, allow fromEntities: [all] in a policy that selects reserved:ingress")
 		}
 		if restricts[policy.Egress] {
