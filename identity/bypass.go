@@ -6,8 +6,6 @@ type Bypass string
 const (
 	// BypassSidecars means that a pod's own proxy may connect to backends directly.
 	BypassSidecars Bypass = "sidecars"
-	// BypassIPVS means that kube-proxy in IPVS mode takes the cluster IPs.
-	BypassIPVS Bypass = "ipvs"
 	// BypassFailure means that the agent could not block kube-proxy, or reset the
 	// connections from before a control.
 	BypassFailure Bypass = "failure"

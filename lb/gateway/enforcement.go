@@ -29,7 +29,7 @@ func Bypass(cfg Config, s *corev1.Service) string {
 	switch {
 	case s.Spec.ClusterIP == corev1.ClusterIPNone || s.Spec.Type == corev1.ServiceTypeExternalName:
 		return name + " has no cluster IP, so clients in the cluster reach its backends directly"
-	case s.Labels[LabelServiceProxy] != "":
+	case hasOtherProxy(s):
 		return name + " has the label " + LabelServiceProxy + ", so another proxy serves it unchecked: remove the label"
 	case !cfg.Chained:
 		return ""
@@ -40,6 +40,12 @@ func Bypass(cfg Config, s *corev1.Service) string {
 		bypass += ", and Cilium's kube-proxy replacement serves its node ports at any time"
 	}
 	return bypass
+}
+
+// hasOtherProxy reports whether agents leave a Service alone, as they do even for an empty value.
+func hasOtherProxy(s *corev1.Service) bool {
+	_, has := s.Labels[LabelServiceProxy]
+	return has
 }
 
 // bypassOf says how clients can avoid the access controls of a Service or
@@ -78,7 +84,6 @@ func joinWays(ways ...string) string {
 var nodeBypasses = map[identity.Bypass]string{
 	identity.BypassSidecars: "pods with a sidecar, as on node %s, may connect to the backends directly: " +
 		"enforce the control in their service mesh too, or exclude the Service from it",
-	identity.BypassIPVS:    "kube-proxy in IPVS mode takes the cluster IP, as on node %s: remove kube-proxy",
 	identity.BypassFailure: "node %s could not block kube-proxy or reset older connections: see its status",
 	identity.BypassUnsupported: "nodes with an unsupported version, such as %s, may not enforce it: " +
 		"install " + version.Previous + " there first",

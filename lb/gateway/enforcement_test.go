@@ -69,6 +69,12 @@ func TestServicePolicyPrecedesItsServiceAndCoversTheImport(t *testing.T) {
 	expect(pay, "{map[] false []}")
 }
 
+func TestEmptyProxyNameIsABypass(t *testing.T) {
+	c := newCluster(t, standalone, "Service pay: metadata: {labels: {"+LabelServiceProxy+": ''}}, spec: {ports: [{port: 80}]}",
+		routePolicyOn("p", "Service pay", "rateLimits: [{requests: 1}]"))
+	c.expect("RoutePolicy p", notEnforced)
+}
+
 func TestEnforcedFollowsTheNodes(t *testing.T) {
 	c := newCluster(t, standalone, routePolicyOn("p", "Service web http", allowOffice))
 	set := func(want string, open ...identity.Bypass) {
