@@ -75,7 +75,11 @@ func (c *Cluster) Plan(ctx context.Context, has, o *options.Options, p options.P
 	o.SetDefaults()
 	o.GrowsStore = o.Etcd.Members == 1 && !chosen
 	f.Warnings = append(f.Warnings, c.detector.AWSWarnings(ctx, *o)...)
-	f.Warnings = append(f.Warnings, c.detector.EnvoyWarnings(ctx, *o)...)
+	if !p.SkipChecks {
+		if err := c.detector.CheckEnvoyConfigs(ctx, *o); err != nil {
+			return f, err
+		}
+	}
 	if err := c.detector.DescribePolicyMode(ctx, *o, &f); err != nil {
 		return f, err
 	}

@@ -62,7 +62,7 @@ func TestWrongCIDRs(t *testing.T) {
 	}
 }
 
-func TestEnvoyWarnings(t *testing.T) {
+func TestEnvoyConfigsThatNothingEnforcesAreRejected(t *testing.T) {
 	const ciliums = "[{apiVersion: cilium.io/v2, kind: CiliumEnvoyConfig, metadata: {name: login}}]"
 	const ours = "[{apiVersion: cilium.io/v2, kind: CiliumEnvoyConfig, metadata: {name: login}, status: {}}]"
 	for _, c := range []struct {
@@ -82,9 +82,9 @@ func TestEnvoyWarnings(t *testing.T) {
 			o.Mode = options.ModeChained
 		}
 		det := detectorOf(t, kubetest.WithCilium(c.plugin, "", "", map[string]string{"ciliumenvoyconfigs": c.objects}))
-		got := strings.Join(det.EnvoyWarnings(t.Context(), o), "\n")
-		if (got == "") != (c.want == "") || !strings.Contains(got, c.want) {
-			t.Errorf("%+v: got %q", c, got)
+		err := det.CheckEnvoyConfigs(t.Context(), o)
+		if (err == nil) != (c.want == "") || (err != nil && !strings.Contains(err.Error(), c.want)) {
+			t.Errorf("%+v: got %v", c, err)
 		}
 	}
 }

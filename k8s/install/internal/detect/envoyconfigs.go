@@ -14,9 +14,9 @@ import (
 // EnvoyResources are the resources of Cilium's Envoy configurations.
 var EnvoyResources = []string{envoyconfig.Resource, envoyconfig.ClusterwideResource}
 
-// EnvoyWarnings reports Envoy configurations that nothing would enforce. It
-// reports none that the user cannot list.
-func (det Detector) EnvoyWarnings(ctx context.Context, o options.Options) (warnings []string) {
+// CheckEnvoyConfigs rejects an installation in which nothing would enforce the Envoy
+// configurations. It finds none that the user cannot list.
+func (det Detector) CheckEnvoyConfigs(ctx context.Context, o options.Options) error {
 	if o.Mode != options.ModeChained {
 		return nil
 	}
@@ -34,9 +34,10 @@ func (det Detector) EnvoyWarnings(ctx context.Context, o options.Options) (warni
 		if found, err := det.FindCilium(ctx); found != nil || err != nil {
 			continue
 		}
-		warnings = append(warnings, fmt.Sprintf("%s objects, such as %s, are not enforced, and neither are their "+
-			"access controls: in chained mode, Causeway leaves them to Cilium, whose CRD they have, but Cilium was not "+
-			"found: save them, delete the CRD, upgrade and apply them again", first.GetKind(), first.GetName()))
+		return fmt.Errorf("%s objects, such as %s, would not be enforced, and neither would their access controls: "+
+			"in chained mode, Causeway leaves them to Cilium, whose CRD they have, but Cilium was not found: "+
+			"save them, delete the CRD %s.%s, repeat this command and apply them again",
+			first.GetKind(), first.GetName(), resource, envoyconfig.Group)
 	}
-	return warnings
+	return nil
 }
