@@ -122,7 +122,7 @@ func TestGatewayCheck(t *testing.T) {
 	})
 	expect(got, "basic=works lost=closed plain=works", "Service shop/nope does not exist",
 		`"assumed":[{"kind":"Secret","namespace":"shop","name":"users"}]`, "You may not read some Secrets",
-		"Other namespaces' Ingresses are not visible", "ConfigMap was not found")
+		"Other namespaces' Ingresses are not visible", `"errors":["you may not read ingress-nginx`)
 	expect(check(apitest.GuestToken, ""), "check one with --namespace")
 
 	s.CreateAll(t, lenientCRD("httproutes", "HTTPRoute", "gateway.networking.k8s.io")+lenientCRD("gateways", "Gateway", "gateway.networking.k8s.io")+

@@ -49,7 +49,9 @@ type check struct {
 	placeholders map[routing.ID]objects.Object
 	assumed      map[routing.ID][]routing.ID
 	// unlisted has the kinds of which a cluster may have more objects than could be listed.
-	unlisted    map[string]bool
+	unlisted map[string]bool
+	// nginxHidden is set if the user may not look for ingress-nginx's ConfigMap in all namespaces.
+	nginxHidden bool
 	attachments []foreign.Object
 	network     network
 	// fetchPods adds a namespace's pods to the network.

@@ -180,6 +180,8 @@ func (c *check) findNginx(ctx context.Context, r Reader) error {
 	if err != nil && !errors.Is(err, objects.ErrForbidden) {
 		return err
 	}
+	c.nginxHidden = err != nil
+
 	// The namespaces of ingress-nginx's manifests, and of MicroK8s.
 	names := streamConfigMaps
 	namespaces := map[string]bool{"ingress-nginx": true, "ingress": true}

@@ -114,7 +114,13 @@ func (c *check) nginxControllers() (instances []nginxInstance) {
 		}
 		instances = append(instances, instance)
 	}
-	if instances == nil && slices.ContainsFunc(all[*networkingv1.Ingress](c), c.looksLikeNginx) {
+
+	switch {
+	case instances != nil || !slices.ContainsFunc(all[*networkingv1.Ingress](c), c.looksLikeNginx):
+	case c.nginxHidden:
+		c.report.Errors = append(c.report.Errors, "you may not read ingress-nginx's ConfigMap, which can protect Ingresses "+
+			"with global-auth-url or an allow list: repeat the check as a user who may, or with -f and a copy of it")
+	default:
 		c.note("ingress-nginx's ConfigMap was not found. If it has global-auth-url or an allow list, Ingresses " +
 			"would lose that protection")
 	}
