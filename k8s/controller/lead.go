@@ -43,6 +43,7 @@ func (c *controller) lead(ctx context.Context, term *publish.Term) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	writing.Go(func() { writer.Run(ctx, term.Wait) })
+	writing.Go(func() { c.withdrawBundle(ctx) })
 	for _, renewer := range c.renewers {
 		writing.Go(func() { renewer.Run(ctx) })
 	}

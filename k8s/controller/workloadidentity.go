@@ -10,6 +10,7 @@ import (
 
 	"causeway/identity/spiffe/svid"
 	"causeway/identity/spiffe/upstream"
+	"causeway/internal/wait"
 	"causeway/k8s/nodeauth"
 	"causeway/kvstore"
 )
@@ -54,6 +55,20 @@ func (c *controller) svidConfig(kube *nodeauth.NodeAPI) *svid.Config {
 		cfg.Upstream = upstreamSecret{kube, w.StateSecret}
 	}
 	return &cfg
+}
+
+// withdrawBundle keeps the cluster's bundle withdrawn while it issues no SVIDs. It repeats that,
+// because a replica with the previous settings may publish it again during a rollout.
+func (c *controller) withdrawBundle(ctx context.Context) {
+	if c.WorkloadIdentity.TrustDomain != "" || c.Holder.Cluster == "" {
+		return
+	}
+
+	for ; ctx.Err() == nil; wait.Sleep(ctx, time.Minute) {
+		if err := svid.Withdraw(ctx, c.store, c.Holder.Cluster); err != nil && ctx.Err() == nil {
+			c.Log.Warn("failed to withdraw the trust bundle of the disabled workload CA; will retry", "error", err)
+		}
+	}
 }
 
 // caSecret is a Secret as an [svid.Store] or an [svid.External].

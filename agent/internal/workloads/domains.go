@@ -135,6 +135,11 @@ func (s *trustStore) replaceBundles(foreign map[string]svid.Bundle) {
 // judgePeerBundle adopts what a peer has published, or reports why not. The caller
 // must hold mu.
 func (s *trustStore) judgePeerBundle(cluster string, data []byte) {
+	if svid.IsWithdrawn(data) {
+		s.dropPeerBundle(cluster)
+		return
+	}
+
 	b, err := svid.DecodeBundle(s.peerDomain(cluster), data)
 	if err == nil {
 		s.setBundle(cluster, b)
@@ -147,6 +152,18 @@ func (s *trustStore) judgePeerBundle(cluster string, data []byte) {
 		rejection = rejection.Advise("%s", s.domainAdvice(cluster, claimed.Domain))
 	}
 	s.problems.set("peer "+cluster, rejection.About(problem.Cluster, cluster))
+}
+
+// dropPeerBundle ends the trust in a peer. The caller must hold mu.
+func (s *trustStore) dropPeerBundle(cluster string) {
+	s.problems.clear("peer " + cluster)
+	if _, has := s.bundles[cluster]; !has {
+		return
+	}
+
+	delete(s.bundles, cluster)
+	s.saveBundles()
+	s.mu.notify()
 }
 
 func (s *trustStore) domainAdvice(cluster, domain string) string {

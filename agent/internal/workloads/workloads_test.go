@@ -389,6 +389,31 @@ func TestFederationSurvivesOutagesUntilDisconnect(t *testing.T) {
 	})
 }
 
+func TestPeerThatDisablesTheFeatureIsNoLongerTrusted(t *testing.T) {
+	t.Parallel()
+	east := newNode(t, "east", time.Hour)
+	west := newNode(t, "west", time.Hour)
+	expectBundles := func(n int) {
+		t.Helper()
+		east.eventually(func() error {
+			if b := east.server.Status().Bundles; len(b) != n {
+				return fmt.Errorf("got the bundles %v, want %d", b, n)
+			}
+			return nil
+		})
+	}
+	east.setPeers(map[string]kvstore.Store{"west": west.etcd})
+	expectBundles(2)
+
+	west.stop()
+	east.check(west.etcd.Delete(t.Context(), kvstore.PrivatePrefix+"workload-ca"))
+	east.check(svid.Withdraw(t.Context(), west.etcd, "west"))
+	expectBundles(1)
+
+	east.check(west.Sync(t.Context()))
+	expectBundles(2)
+}
+
 func TestPeerBundleUpdatesAreRateLimited(t *testing.T) {
 	t.Parallel()
 	east := newNode(t, "east", time.Hour)
