@@ -15,6 +15,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"net/netip"
 	"slices"
@@ -155,6 +156,7 @@ func (f *Federator) lastState() (s State) {
 	if f.state != nil {
 		s = *f.state
 		s.Foreign = slices.Clone(s.Foreign)
+		s.Peers = maps.Clone(s.Peers)
 	}
 	return s
 }
@@ -197,9 +199,16 @@ func (f *Federator) syncForeign(ctx context.Context) {
 			return nil
 		}
 		// Reading it after the state keeps a slow federator from reverting a change.
-		var d Declaration
-		d, invalid = f.declaration(ctx)
+		var text []byte
+		text, invalid = f.cfg.Declaration(ctx)
 		if invalid != nil {
+			return nil
+		}
+
+		var d Declaration
+		d, invalid = Parse(text, f.own.TrustDomain)
+		if invalid != nil {
+			s.dropUnnamed(string(text))
 			return nil
 		}
 		s.declare(d)
@@ -215,14 +224,6 @@ func (f *Federator) syncForeign(ctx context.Context) {
 		err = f.poll(ctx, polls)
 	}
 	f.report("foreign", "federated bundles are not refreshed", err)
-}
-
-func (f *Federator) declaration(ctx context.Context) (Declaration, error) {
-	text, err := f.cfg.Declaration(ctx)
-	if err != nil {
-		return Declaration{}, err
-	}
-	return Parse(text, f.own.TrustDomain)
 }
 
 func (f *Federator) poll(ctx context.Context, polls []result) error {

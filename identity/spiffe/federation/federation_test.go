@@ -184,10 +184,21 @@ func TestForeignBundleFollowsItsEndpointAndSurvivesFailures(t *testing.T) {
 		t.Errorf("peers get %d roots, want only this cluster's", len(b.Roots))
 	}
 
-	ours.declaration = Declaration{}
-	ours.step()
-	if len(ours.trust().Federation.Foreign) > 0 {
-		t.Error("a domain that is no longer declared is still trusted")
+	removed := ours.lastState()
+	for name, d := range map[string]Declaration{"valid": {}, "invalid": {TrustDomains: []Domain{{Name: "other.example"}}}} {
+		err := ours.update(t.Context(), func(_ context.Context, s *State) error {
+			s.Foreign = append([]entry{}, removed.Foreign...)
+			return nil
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		ours.declaration = d
+		ours.step()
+		if len(ours.trust().Federation.Foreign) > 0 {
+			t.Errorf("a domain that the %s declaration no longer names is still trusted", name)
+		}
 	}
 }
 

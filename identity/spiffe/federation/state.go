@@ -7,6 +7,8 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
+	"regexp"
 	"slices"
 	"strconv"
 	"time"
@@ -78,6 +80,19 @@ func (s *State) declare(d Declaration) {
 	}
 	s.Peers = d.Peers
 	s.Foreign = next
+}
+
+var (
+	yamlComment = regexp.MustCompile(`(?m)(^|\s)#.*$`)
+	domainWord  = regexp.MustCompile(`[\w.-]+`)
+)
+
+// dropUnnamed ends the trust in the domains that an invalid declaration no longer names, so that
+// a mistake elsewhere in an edit does not undo a removal. It assumes nothing about the structure.
+func (s *State) dropUnnamed(text string) {
+	words := domainWord.FindAllString(yamlComment.ReplaceAllString(text, ""), -1)
+	s.Foreign = slices.DeleteFunc(s.Foreign, func(e entry) bool { return !slices.Contains(words, e.Name) })
+	maps.DeleteFunc(s.Peers, func(_, domain string) bool { return !slices.Contains(words, domain) })
 }
 
 func (s *State) find(name string) *entry {
