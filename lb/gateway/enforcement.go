@@ -48,6 +48,26 @@ func hasOtherProxy(s *corev1.Service) bool {
 	return has
 }
 
+// hasUncheckedPods reports whether a Service's clients reach its pods without any of the proxies.
+var hasUncheckedPods = newView(func(s *corev1.Service) bool {
+	return len(s.Spec.Selector) > 0 && (s.Spec.ClusterIP == corev1.ClusterIPNone || hasOtherProxy(s))
+})
+
+// missesClients says why the source ranges among a port's controls would admit everybody, or returns
+// "". Authentication needs no proxy on the way, because it guards the pods.
+func (r *run) missesClients(service routing.ID, port string, controls []routing.Filter) string {
+	hasRanges := slices.ContainsFunc(controls, func(f routing.Filter) bool { return f.Sources != nil })
+	if service.Kind != routing.KindService || !hasRanges || routing.AnyAuthenticates(controls) {
+		return ""
+	}
+	if unchecked, _ := hasUncheckedPods.get(r, service.Namespace, service.Name); !unchecked {
+		return ""
+	}
+
+	return fmt.Sprintf("port %s and its pods are closed, because no proxy sees the clients of a Service that is headless or "+
+		"has the label %s: replace sourceRanges with a network policy, or target the routes", port, LabelServiceProxy)
+}
+
 // bypassOf says how clients can avoid the access controls of a Service or
 // ServiceImport, or returns "". rows are those that have the controls.
 func (r *run) bypassOf(id routing.ID, rows ...*routing.Route) string {

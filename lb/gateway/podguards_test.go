@@ -66,6 +66,20 @@ func TestAuthenticationGuardsThePods(t *testing.T) {
 	}
 }
 
+func TestSourceRangesThatNoProxySeesCloseThePods(t *testing.T) {
+	headless := strings.Replace(payService, "spec: {", "spec: {clusterIP: None, ", 1)
+	for _, service := range []string{headless, payService + ", metadata: {labels: {" + LabelServiceProxy + ": other}}"} {
+		c := newCluster(t, standalone, service, routePolicyOn("p", "Service pay http", allowOffice))
+		c.expect("RoutePolicy p", isClosed+" "+isEnforced)
+		if guards := c.podGuards(); len(guards) != 1 || guards[0].Target != 8080 {
+			t.Errorf("got the guards %v, want one for port 8080", guards)
+		}
+
+		c.apply(routePolicyOn("p", "Service pay http", allowOffice+", "+needsToken))
+		c.expect("RoutePolicy p", notClosed+" "+isEnforced)
+	}
+}
+
 func TestEnforcedWaitsForEveryNode(t *testing.T) {
 	c := newCluster(t, Config{Chained: true, HasNodes: true}, payService, routePolicyOn("p", "Service pay http", needsToken))
 	expect := func(want string) {

@@ -177,6 +177,10 @@ func applyServicePolicies(r *run, id routing.ID) {
 	var written []*routing.Route
 	for _, port := range s.ports {
 		p := set.at(port.name)
+		if why := r.missesClients(id, port.ref.Port, p.controls); why != "" {
+			set.closePart(port.name, why)
+			p.closed = cmp.Or(p.closed, &problem{reasonClosed, why})
+		}
 		r.warnClosed(o, p.closed)
 		if !port.mayBeHTTP() {
 			p.settings = nil

@@ -31,6 +31,11 @@ func (f *Filter) Authenticates() bool {
 	return f.Auth != nil || f.ExternalAuth != nil || f.BasicAuth != nil || f.JWT != nil || f.ClientCertificate != nil
 }
 
+// AnyAuthenticates reports whether one of the filters asks who the client is.
+func AnyAuthenticates(filters []Filter) bool {
+	return slices.ContainsFunc(filters, func(f Filter) bool { return f.Authenticates() })
+}
+
 // SetsIdentity reports whether the filter authenticates, and names a request
 // header, given in lower case, as one that it sets.
 func (f *Filter) SetsIdentity(header string) bool {
