@@ -16,7 +16,7 @@ import (
 // holds an object, a view of an object, or what tasks published on a topic.
 
 // stage orders jobs. A job reads only what earlier stages publish, so each task
-// runs at most once per Flush. The exception is [senders].
+// runs at most once per Flush. The exceptions are [senders] and [authenticators].
 type stage int
 
 const (

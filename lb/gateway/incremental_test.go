@@ -82,6 +82,9 @@ func TestIncrementalEqualsFresh(t *testing.T) {
 				rows[row.Key()] = row
 			}
 			changes.Rows = nil
+			if !slices.ContainsFunc(changes.Events, func(e Event) bool { return e.Reason != "InvalidBackend" }) {
+				changes.Events = nil // A new translator repeats these, and the rows have their cause.
+			}
 			if !reflect.DeepEqual(changes, Changes{}) {
 				t.Fatalf("seed %d, step %d: a new translator wants %s", seed, step, encoded(changes))
 			}

@@ -107,8 +107,7 @@ func (t *Translator) Restrictions() (all []Restriction) {
 		if row.Route == nil {
 			continue
 		}
-		id := row.Route.ID
-		id.Name, _, _ = strings.Cut(id.Name, "/")
+		id := objectOf(row.Route.ID)
 		for _, port := range row.Route.RestrictedPorts() {
 			r := Restriction{Service: port.Service, Port: port.Port, By: []routing.ID{id}, GuardsPods: len(row.Route.PodGuards) > 0}
 			if row.Route.OnlyFilters() {

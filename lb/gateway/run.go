@@ -104,6 +104,9 @@ var rows = newTopic[routing.Change]("rows")
 // have passed [resolver.keyPair] or [resolver.passwords]. It fails if the row is
 // too large.
 func (r *run) row(c routing.Change) error {
+	if c.Route != nil {
+		c.Route = r.withoutUnauthenticated(c.Route)
+	}
 	if _, err := c.Encode(); err != nil {
 		return err
 	}
@@ -122,6 +125,7 @@ func (r *run) row(c routing.Change) error {
 		}
 	case c.Route != nil:
 		r.publishGuardedPorts(c.Route)
+		r.publishAuthenticator(c.Route)
 		r.publishSender(c.Route)
 		for _, host := range c.Route.Certificates {
 			use(host.Certificate)

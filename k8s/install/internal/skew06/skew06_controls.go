@@ -56,7 +56,7 @@ func (fd Finder) controlClosures(ctx context.Context, o options.Options) (lines 
 	guarded := slices.DeleteFunc(all, func(r gateway.Restriction) bool { return !r.GuardsPods })
 	if len(guarded) > 0 {
 		lines = append(lines, fmt.Sprintf("the pods of these ports will refuse the clients that have not authenticated, "+
-			"also through other Services: %s; after the upgrade, list their scrapers in directClients",
+			"also through other Services and routes: %s; after the upgrade, list their scrapers in directClients",
 			accesscontrols.Describe(guarded)))
 	}
 	return lines, err

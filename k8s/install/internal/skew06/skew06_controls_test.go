@@ -20,7 +20,7 @@ func TestControlsThat06Ignores(t *testing.T) {
 		lines, err := cluster.controlClosures(t.Context(), o)
 		text := strings.Join(lines, "")
 		if err != nil || strings.Contains(text, "without the gateway: "+named) == enabled ||
-			!strings.Contains(text, "other Services: "+named) {
+			!strings.Contains(text, "other Services and routes: "+named) {
 			t.Errorf("gateway %t: an upgrade warns with %q, %v", enabled, lines, err)
 		}
 
