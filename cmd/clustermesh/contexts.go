@@ -47,7 +47,7 @@ func applyContexts(root *cobra.Command, e *cli.Env) {
 		case c.GroupID == "join" || c.GroupID == "ask":
 			wrapEach(c, e.EachContext)
 		case c.GroupID == "install" && c.Flags().Lookup("namespace") != nil: // it has cli.KubeFlags
-			c.RunE = cli.NoContext(e.WarnOfIgnoredContext(c.RunE))
+			c.RunE = cli.NoContext(e.RejectAmbiguousContext(c.RunE))
 		default:
 			wrapEach(c, cli.NoContext)
 		}

@@ -129,11 +129,27 @@ func TestDrainSuggestsAnUndoForTheSameNode(t *testing.T) {
 	}
 }
 
-func TestInstallersWarnThatTheyIgnoreTheVariable(t *testing.T) {
-	l := newLaptop(t)
-	l.vars = map[string]string{cli.ContextEnv: "west"}
-	if got := l.run(t, "uninstall"); !strings.Contains(got.err, "ignores $CAUSEWAY_CONTEXT, and uses the current context, east") {
-		t.Errorf("got %+v", got)
+func TestInstallersRejectAnAmbiguousContext(t *testing.T) {
+	for _, c := range []struct {
+		line, variable string
+		rejected       bool
+	}{
+		{"uninstall --yes --purge", "west", true},
+		{"upgrade", "west", true},
+		{"upgrade --context=", "west", true},
+		{"rollback", "west", true},
+		{"handover", "west", true},
+		{"values", "west", true},
+		{"values", "east", false},
+		{"values --context north", "west", false},
+	} {
+		l := newLaptop(t)
+		l.vars = map[string]string{cli.ContextEnv: c.variable}
+
+		got := l.run(t, c.line)
+		if strings.Contains(got.err, "not the kubeconfig's current context") != c.rejected {
+			t.Errorf("%s with %s: got %+v", c.line, c.variable, got)
+		}
 	}
 }
 

@@ -70,19 +70,17 @@ func (e *Env) noAgentError(cmd *cobra.Command) error {
 		"a socket with --socket PATH, or a test-bed node with --node CLUSTER/NODE")
 }
 
-// WarnOfIgnoredContext wraps the RunE of a command that has [KubeFlags], and so
-// defaults to the current context even if $CAUSEWAY_CONTEXT names another.
-func (e *Env) WarnOfIgnoredContext(inner func(*cobra.Command, []string) error) func(*cobra.Command, []string) error {
+// RejectAmbiguousContext wraps the RunE of a command that has [KubeFlags], and so defaults to
+// the current context. If $CAUSEWAY_CONTEXT names another, the user may mean either cluster.
+func (e *Env) RejectAmbiguousContext(inner func(*cobra.Command, []string) error) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
 		named := e.Getenv(ContextEnv)
-		if named == "" || cmd.Flags().Changed("context") {
+		given, _ := cmd.Flags().GetString("context")
+		if named == "" || given != "" || named == e.currentContext(cmd) {
 			return inner(cmd, args)
 		}
 
-		if current := e.currentContext(cmd); current != named {
-			e.Warnf("%s ignores $%s, and uses the current context, %s",
-				cmd.Name(), ContextEnv, render.Printable(current))
-		}
-		return inner(cmd, args)
+		return UsageError("$%s is %s, which is not the kubeconfig's current context: "+
+			"select the cluster for %s with --context", ContextEnv, render.Printable(named), cmd.Name())
 	}
 }
