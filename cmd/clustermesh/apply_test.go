@@ -34,6 +34,7 @@ func manifestFile(t *testing.T, text string) string {
 func TestApplyAndDelete(t *testing.T) {
 	service := " -f " + manifestFile(t, serviceYAML+"\n---\n{apiVersion: apps/v1, kind: Deployment, metadata: {name: shop}}")
 	deny := " -f " + manifestFile(t, denyYAML)
+	local := " -f " + manifestFile(t, `{apiVersion: v1, kind: Namespace, metadata: {name: shop, annotations: {clustermesh.cilium.io/global: "false"}}}`)
 	a := clitest.NewFakeAgent(t, map[string]string{
 		"POST /v1/services": serviceCreated, "POST /v1/services/dry-run": serviceCreated,
 		"POST /v1/policies": denyCreated, "POST /v1/policies/dry-run": denyCreated, "GET /v1/policies": "{}",
@@ -44,7 +45,11 @@ func TestApplyAndDelete(t *testing.T) {
 	})
 
 	for _, tc := range []struct{ args, out, err, requested string }{
-		{"service apply" + service + deny, "service default/shop created at 100.64.64.1\n", `"clustermesh delete": NetworkPolicy`, "/v1/services"},
+		{"service apply" + service + deny, "", `may drop a protection: use "clustermesh apply"`, ""},
+		{"service apply" + service + local, "", "Namespace shop: this command would skip it", ""},
+		{"gateway apply" + local, "", "would not keep it out of the mesh", ""},
+		{"policy apply" + service + deny, "NetworkPolicy default/deny created\n", `"clustermesh delete": Service`, "/v1/policies"},
+		{"service delete" + service + deny, "service default/shop deleted\n", `"clustermesh delete": NetworkPolicy`, "/v1/services"},
 		{
 			"apply" + service + deny, "NetworkPolicy default/deny created\nservice default/shop created at 100.64.64.1\n", "Kubernetes: Deployment",
 			"/v1/policies/dry-run /v1/services/dry-run /v1/policies /v1/services",

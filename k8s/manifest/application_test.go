@@ -44,7 +44,7 @@ func parseFiles(t *testing.T, stdin string, paths ...string) (*Set, error) {
 	if err := in.Err(); err != nil {
 		return nil, err
 	}
-	return Parse(in.Items, Options{Parts: All, Namespace: "shop"})
+	return Parse(in.Items, Options{Parts: All, Namespace: "shop", Applying: true})
 }
 
 // received describes what an agent makes of the set's requests, in a fixed order.

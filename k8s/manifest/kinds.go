@@ -17,6 +17,7 @@ import (
 	"causeway/k8s/internal/foreign"
 	"causeway/k8s/manifestfile"
 	"causeway/lb/routing"
+	"causeway/policy"
 	"causeway/policy/inspection"
 )
 
@@ -94,6 +95,22 @@ func kindOf(it manifestfile.Item) (kind, error) {
 			"rewrite it as a NetworkPolicy, a CiliumNetworkPolicy or a RoutePolicy, or remove it", group)
 	}
 	return kind{}, nil
+}
+
+// protects reports whether the input's other objects may be unsafe without this one. Routes
+// count, because their filters can authenticate.
+func (o *Object) protects() bool {
+	switch o.Kind {
+	case KindSecret, KindGrant, "ConfigMap":
+		return false
+	case kindNamespace:
+		return o.isLocalNamespace()
+	}
+	return o.Parts&(Policies|Gateways) != 0
+}
+
+func (o *Object) isLocalNamespace() bool {
+	return o.Kind == kindNamespace && policy.IsLocalNamespace(o.meta.Annotations)
 }
 
 // isBuiltIn reports whether no CRD can have a group.

@@ -43,6 +43,8 @@ type Options struct {
 	Cluster string
 	// Namespace acts like kubectl's --namespace, and may be empty.
 	Namespace string
+	// Applying rejects an input whose protections would be skipped, or would not work.
+	Applying bool
 }
 
 // Set is the content of some manifests.
@@ -114,6 +116,12 @@ func Parse(items []manifestfile.Item, o Options) (*Set, error) {
 			p.Skipped = append(p.Skipped, object)
 		} else {
 			p.Objects = append(p.Objects, object)
+		}
+	}
+
+	for _, object := range p.Skipped {
+		if p.Applying && object.protects() {
+			p.fail(object, errors.New(`this command would skip it, and so may drop a protection: use "clustermesh apply"`))
 		}
 	}
 
@@ -221,6 +229,10 @@ func (o *Object) text() []byte {
 
 // add parses an object of the policies or the gateways.
 func (p *parser) add(o *Object) error {
+	if p.Applying && p.Parts&Policies == 0 && o.isLocalNamespace() {
+		return errors.New(`this command would not keep it out of the mesh: use "clustermesh apply"`)
+	}
+
 	if o.Parts&p.Parts&Gateways != 0 {
 		parsed, err := parseGatewayObject(o)
 		if err != nil {

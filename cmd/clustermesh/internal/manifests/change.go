@@ -31,6 +31,8 @@ type Change struct {
 // NewApply gives a command the flags and the behavior of "apply" for some parts.
 func NewApply(e *cli.Env, cmd *cobra.Command, parts manifest.Parts) *Change {
 	c := newChange(e, cmd, parts)
+	c.applying = true
+
 	cmd.Args = cobra.NoArgs
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error { return c.run(e, cmd) }
 	return c

@@ -24,6 +24,8 @@ type Files struct {
 	Paths     []string
 	Namespace string
 
+	// applying is as in [manifest.Options].
+	applying bool
 	// set is kept, because stdin cannot be read again for the next context.
 	set *manifest.Set
 }
@@ -52,7 +54,7 @@ func (f *Files) Read(ctx context.Context, e *cli.Env) (*manifest.Set, error) {
 		if err := in.Err(); err != nil {
 			return nil, err
 		}
-		return manifest.Parse(in.Items, manifest.Options{Parts: f.Parts, Namespace: f.Namespace})
+		return manifest.Parse(in.Items, manifest.Options{Parts: f.Parts, Namespace: f.Namespace, Applying: f.applying})
 	})
 	if err != nil {
 		return nil, err
