@@ -2,7 +2,6 @@ package k8s
 
 import (
 	"cmp"
-	"fmt"
 	"slices"
 	"strings"
 
@@ -13,15 +12,11 @@ import (
 )
 
 // SelectableLabels returns all labels by which policies can select a pod, whether or not
-// its identity has them. Errors are user-facing.
-func SelectableLabels(pod *corev1.Pod) (identity.Labels, error) {
+// its identity has them.
+func SelectableLabels(pod *corev1.Pod) identity.Labels {
 	labels := identity.Labels{identity.NamespaceLabel: pod.Namespace}
 	for key, value := range pod.Labels {
-		if key == identity.NamespaceLabel && value != pod.Namespace {
-			return nil, fmt.Errorf("label %s is %q, but the pod's namespace is %s; remove the label",
-				key, value, pod.Namespace)
-		}
-		if !IsSynthetic(key) {
+		if !IsSynthetic(key) && key != identity.NamespaceLabel {
 			labels[key] = value
 		}
 	}
@@ -40,7 +35,7 @@ func SelectableLabels(pod *corev1.Pod) (identity.Labels, error) {
 			add(key, strings.TrimPrefix(labels[key]+"_"+value, "_"))
 		}
 	}
-	return labels, nil
+	return labels
 }
 
 // ManagedBy is the endpointslice.kubernetes.io/managed-by label value on

@@ -32,9 +32,15 @@ func isRevision(key string) bool { return slices.Contains(revisionLabels, key) }
 // OmittedLabel is the identity label that lists the omitted keys; see [ListOmitted].
 const OmittedLabel = "causeway.io/omitted"
 
-// digestSize is the length of a key's digest. A label value has room for 15 of them.
+// digestSize is the length of a key's digest. A label value has room for maxDigests of them.
 // A collision can only make a deny rule match more pods.
-const digestSize = 4
+const (
+	digestSize = 4
+	maxDigests = 15
+)
+
+// omittedMany replaces a list that is too long. Any label that the identity lacks may be omitted.
+const omittedMany = "many"
 
 func digest(key string) string { return fmt.Sprintf("%04x", uint16(crc32.ChecksumIEEE([]byte(key)))) }
 
@@ -43,6 +49,10 @@ func digest(key string) string { return fmt.Sprintf("%04x", uint16(crc32.Checksu
 func ListOmitted(keys []string) string {
 	if !slices.ContainsFunc(keys, func(key string) bool { return !isRevision(key) }) {
 		return ""
+	}
+
+	if len(keys) > maxDigests {
+		return omittedMany
 	}
 
 	digests := make([]string, len(keys))
@@ -73,6 +83,9 @@ func (e *End) omits(key string) bool {
 	}
 	if _, has := e.Label(key); has {
 		return false
+	}
+	if list == omittedMany {
+		return true
 	}
 
 	for want := digest(key); len(list) >= digestSize; list = list[digestSize:] {

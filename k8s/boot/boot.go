@@ -120,10 +120,7 @@ func bootPod(
 	critical := slices.Contains([]string{"system-node-critical", "system-cluster-critical"}, pod.Spec.PriorityClassName)
 	out.System = pod.Namespace == metav1.NamespaceSystem
 	out.Essential = (out.System && critical) || slices.Contains(listed, pod.Namespace)
-	end := policy.End{Kind: policy.Pod, Cluster: cluster, Namespace: own.Labels}
-	if end.Labels, err = k8s.SelectableLabels(pod); err != nil {
-		return out, err
-	}
+	end := policy.End{Kind: policy.Pod, Cluster: cluster, Namespace: own.Labels, Labels: k8s.SelectableLabels(pod)}
 	for i := range objects {
 		text, err := objects[i].MarshalJSON()
 		if err != nil {

@@ -123,8 +123,8 @@ func (in *Inspection) podsOn(ctx context.Context, node string) (all []policy.End
 			pod.Status.Phase == corev1.PodFailed {
 			continue
 		}
-		labels, err := k8s.SelectableLabels(pod)
-		if namespace, known := in.watched.namespace(pod.Namespace); err == nil && known {
+		labels := k8s.SelectableLabels(pod)
+		if namespace, known := in.watched.namespace(pod.Namespace); known {
 			all = append(all, policy.End{
 				Kind: policy.Pod, Cluster: in.cfg.Cluster, Labels: labels, Namespace: namespace,
 			})

@@ -14,27 +14,18 @@ import (
 // podLabels returns a pod's identity labels. used holds the keys that policies refer to,
 // which are never omitted. Errors are user-facing.
 func podLabels(pod *corev1.Pod, used map[string]bool) (identity.Labels, error) {
-	labels, err := k8s.SelectableLabels(pod)
-	if err != nil {
-		return nil, err
-	}
+	labels := k8s.SelectableLabels(pod)
 
 	var omitted, spare []string
-	own := identity.Labels{}
 	for _, key := range slices.Sorted(maps.Keys(labels)) {
 		switch {
-		case policy.IsVolatile(key) && !used[key]:
+		case used[key], k8s.IsSynthetic(key), key == identity.NamespaceLabel:
+		case policy.IsVolatile(key):
 			omitted = append(omitted, key)
 			delete(labels, key)
-		case !k8s.IsSynthetic(key):
-			own[key] = labels[key]
-			if !used[key] && key != identity.NamespaceLabel {
-				spare = append(spare, key)
-			}
+		default:
+			spare = append(spare, key)
 		}
-	}
-	if err := identity.CheckLabels(own); err != nil {
-		return nil, err
 	}
 
 	// Unused ports make room first, and then unused labels, from the last.

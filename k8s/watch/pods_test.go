@@ -165,16 +165,15 @@ func testPods(t *testing.T, shared *harness) {
 			fmt.Sprintf("Unsupported: hostPort %d is not served: protocol SCTP is not available", 81+port))
 	}
 
-	// These labels are invalid for an identity.
+	// An identity has no room for all of these labels.
 	many := map[string]string{}
 	for i := range identity.MaxLabels {
 		many[fmt.Sprintf("label-%d", i)] = "x"
 	}
 	create(newPod("many", "node1", many))
-	_, err = h.PodLabels(t.Context(), namespace, "many", "")
-	if err == nil ||
-		!strings.Contains(err.Error(), "65 labels, 1 to 64 are allowed") {
-		t.Errorf("got %v", err)
+	kept, err := h.PodLabels(t.Context(), namespace, "many", "")
+	if err != nil || kept[policy.OmittedLabel] == "" {
+		t.Errorf("got %v, %v", kept, err)
 	}
 
 	// The pod is deleted and recreated with the same name.
@@ -214,8 +213,29 @@ func TestPodLabels(t *testing.T) {
 	}
 	pod := newPod("shop", "node1", map[string]string{identity.NamespaceLabel: "kube-system"})
 	pod.Namespace = "web"
-	if _, err := podLabels(pod, nil); err == nil {
-		t.Error("a pod may call another namespace its own")
+	if got, err := podLabels(pod, nil); err != nil || got[identity.NamespaceLabel] != "web" {
+		t.Errorf("a pod that calls another namespace its own: %v, %v", got, err)
+	}
+}
+
+func TestCrowdedPodCanBeQuarantined(t *testing.T) {
+	for _, count := range []int{identity.MaxLabels, 200} {
+		pod := newPod("shop", "node1", map[string]string{"quarantine": "true"})
+		pod.Namespace = "web"
+		for i := range count {
+			pod.Labels[fmt.Sprintf("label-%03d", i)] = "x"
+		}
+
+		got, err := podLabels(pod, map[string]bool{"quarantine": true})
+		if err != nil || got["quarantine"] != "true" {
+			t.Fatalf("with %d labels: %v, %v", count, got, err)
+		}
+
+		// Another cluster's deny rule may use a label that the identity lacks.
+		denied := policy.Peer{Kind: policy.Pod, Denies: true, Pods: policy.Selector{}.And(policy.Is(fmt.Sprintf("label-%03d", count-1), "x"))}
+		if !denied.Matches(&policy.End{Kind: policy.Pod, Labels: got}) {
+			t.Errorf("with %d labels, a deny rule misses the last one", count)
+		}
 	}
 }
 

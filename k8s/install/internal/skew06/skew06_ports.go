@@ -93,14 +93,14 @@ func (fd Finder) listPodsAndNamespaces(ctx context.Context) (map[string]map[stri
 
 // podEnd returns what policies see of a pod, or false if they do not apply to it.
 func podEnd(cluster string, pod *corev1.Pod, namespaces map[string]map[string]string) (policy.End, bool) {
-	selectable, err := k8s.SelectableLabels(pod)
+	selectable := k8s.SelectableLabels(pod)
 	ended := pod.Status.Phase == corev1.PodSucceeded || pod.Status.Phase == corev1.PodFailed
 	address, _ := netip.ParseAddr(pod.Status.PodIP) // No CIDR contains an invalid one.
 
 	end := policy.End{
 		Kind: policy.Pod, Cluster: cluster, Labels: selectable, Namespace: namespaces[pod.Namespace], Address: address,
 	}
-	return end, err == nil && !ended && !pod.Spec.HostNetwork
+	return end, !ended && !pod.Spec.HostNetwork
 }
 
 // An exposedPort is a node port or host port, with the pod's port behind it.
