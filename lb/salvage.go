@@ -49,10 +49,32 @@ func ValidAnnotations(all map[string]string) (valid map[string]string, rejected 
 	return valid, rejected
 }
 
+// AmongLabels rejects the labels that would restrict a Service if they were annotations. A label
+// that only repeats an annotation's name is no mistake.
+func AmongLabels(labels, annotated map[string]string) (rejected []Rejection) {
+	for _, key := range append(slices.Clip(closing), AnnotationShared) {
+		value, isLabel := labels[key]
+		_, isAnnotation := annotated[key]
+		isDefault := (key == AnnotationShared && value == "true") || (key == AnnotationFailoverStrict && value == "false")
+
+		if isLabel && !isAnnotation && !isDefault {
+			rejected = append(rejected, Rejection{fmt.Errorf("%s is a label: move it to metadata.annotations", key), key})
+		}
+	}
+	return rejected
+}
+
 // SalvageAnnotations is like [ValidAnnotations] for a Service's own annotations. It adds what keeps
-// the rejected ones from widening access, and returns a message for each.
-func SalvageAnnotations(all map[string]string) (valid map[string]string, messages []string) {
-	valid, rejected := ValidAnnotations(all)
+// the rejected ones from widening access, and returns a message for each. misplaced is from [AmongLabels].
+func SalvageAnnotations(all map[string]string, misplaced ...Rejection) (valid map[string]string, messages []string) {
+	accepted, rejected := ValidAnnotations(all)
+	rejected = append(rejected, misplaced...)
+	if len(rejected) == 0 {
+		return accepted, nil
+	}
+
+	valid = map[string]string{}
+	maps.Copy(valid, accepted)
 	isAbout := func(key string) bool {
 		return slices.ContainsFunc(rejected, func(r Rejection) bool { return r.Meant == key })
 	}

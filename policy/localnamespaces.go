@@ -19,11 +19,14 @@ const KindLocalNamespaces = "LocalNamespaces"
 
 // IsLocalNamespace reports whether a Namespace with these annotations is kept out
 // of the mesh. As in Cilium, any value but "true", in any case, has that effect.
-// So it has under a typo of the name.
-func IsLocalNamespace(all map[string]string) bool {
+// So it has under a typo of the name, and as a label.
+func IsLocalNamespace(all, labels map[string]string) bool {
 	value, ok := all[GlobalNamespaceAnnotation]
 	if !ok {
 		value, ok = all[annotations.FindSimilar(all, GlobalNamespaceAnnotation)]
+	}
+	if !ok {
+		value, ok = labels[GlobalNamespaceAnnotation]
 	}
 	return ok && !strings.EqualFold(value, "true")
 }

@@ -227,7 +227,7 @@ func TestWhatIsNotSkipped(t *testing.T) {
 }
 
 func TestAnnotationsAmongTheLabels(t *testing.T) {
-	for key, warns := range map[string]bool{"service.cilium.io/global": true, "causeway.io/only-clusters": true, "app": false} {
+	for key, warns := range map[string]bool{"service.cilium.io/global": true, "causeway.io/l7-timeout": true, "app": false} {
 		set, err := ParseServices([]byte("{apiVersion: v1, kind: Service, metadata: {name: a, labels: {" + key + ": x}}, " +
 			"spec: {selector: {a: b}, ports: [{port: 80}]}}"))
 		if err != nil {
@@ -237,5 +237,21 @@ func TestAnnotationsAmongTheLabels(t *testing.T) {
 		if got := fmt.Sprint(set.Services[0].Warnings); strings.Contains(got, "has no effect as a label") != warns {
 			t.Errorf("%s: got the warnings %s", key, got)
 		}
+	}
+}
+
+func TestProtectionsAmongTheLabels(t *testing.T) {
+	for _, label := range []string{`service.cilium.io/shared: "false"`, "causeway.io/failover: east", "causeway.io/only-clusters: eu"} {
+		_, err := ParseServices([]byte("{apiVersion: v1, kind: Service, metadata: {name: a, labels: {" + label + "}}, " +
+			"spec: {selector: {a: b}, ports: [{port: 80}]}}"))
+		if !strings.Contains(fmt.Sprint(err), "move it to metadata.annotations") {
+			t.Errorf("%s: got %v", label, err)
+		}
+	}
+
+	documents, err := ParsePolicies("east", "",
+		[]byte(`{apiVersion: v1, kind: Namespace, metadata: {name: a, labels: {clustermesh.cilium.io/global: "false"}}}`))
+	if err != nil || !documents[0].Local {
+		t.Errorf("a Namespace: got %+v, %v", documents, err)
 	}
 }

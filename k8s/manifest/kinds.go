@@ -110,7 +110,7 @@ func (o *Object) protects() bool {
 }
 
 func (o *Object) isLocalNamespace() bool {
-	return o.Kind == kindNamespace && policy.IsLocalNamespace(o.meta.Annotations)
+	return o.Kind == kindNamespace && policy.IsLocalNamespace(o.meta.Annotations, o.meta.Labels)
 }
 
 // isBuiltIn reports whether no CRD can have a group.

@@ -124,6 +124,9 @@ func parseService(o *Object, exported bool) (Declaration, error) {
 		return d, err
 	}
 
+	if misplaced := lb.AmongLabels(service.Labels, d.Annotations); len(misplaced) > 0 {
+		return d, misplaced[0].Err
+	}
 	for _, key := range slices.Sorted(maps.Keys(service.Labels)) {
 		if a, known := annotations.Lookup(key); known && slices.Contains(a.On, routing.KindService) {
 			d.Warnings = append(d.Warnings, key+" has no effect as a label: move it to metadata.annotations")

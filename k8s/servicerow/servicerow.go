@@ -106,7 +106,7 @@ func Convert(s *corev1.Service) (row lb.Service, warnings []Warning, ok bool) {
 		}
 	}
 
-	warnings = append(warnings, annotate(&row, s.Annotations)...)
+	warnings = append(warnings, annotate(&row, s.Annotations, s.Labels)...)
 	warnings = append(warnings, limitExposure(&row, s)...)
 	return row, warnings, true
 }
@@ -240,7 +240,7 @@ func parseAddresses(
 const maxInvalidAnnotations = 8
 
 // annotate applies a Service's annotations to row.
-func annotate(row *lb.Service, annotations map[string]string) (all []Warning) {
+func annotate(row *lb.Service, annotations, labels map[string]string) (all []Warning) {
 	annotations, warnings := lb.NormalizeAnnotations(OurAnnotations(annotations))
 	for _, warning := range warnings {
 		all = append(all, Warning{ReasonUnsupported, warning})
@@ -249,7 +249,11 @@ func annotate(row *lb.Service, annotations map[string]string) (all []Warning) {
 	ours := OurAnnotations(annotations)
 	// limitExposure reports these.
 	maps.DeleteFunc(ours, func(key, _ string) bool { return IsExposureMistake(key) })
-	valid, messages := lb.SalvageAnnotations(ours)
+	if ours[lb.AnnotationImport] != "" {
+		labels = nil // A derived Service has the labels that a peer exports.
+	}
+
+	valid, messages := lb.SalvageAnnotations(ours, lb.AmongLabels(labels, ours)...)
 	for _, message := range messages[:min(len(messages), maxInvalidAnnotations)] {
 		all = append(all, Warning{ReasonInvalidAnnotation, message})
 	}

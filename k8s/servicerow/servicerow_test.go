@@ -19,7 +19,7 @@ func TestInvalidAnnotationsDoNotLiftABoundary(t *testing.T) {
 		{map[string]string{"causeway.oi/only-clusters": "area=eu"}, lb.NoClusters},
 	} {
 		var row lb.Service
-		if warnings := annotate(&row, c.annotations); lb.OnlyClusters(row.Annotations) != c.want || len(warnings) != 1 {
+		if warnings := annotate(&row, c.annotations, nil); lb.OnlyClusters(row.Annotations) != c.want || len(warnings) != 1 {
 			t.Errorf("%v becomes %v, with %v", c.annotations, row.Annotations, warnings)
 		}
 	}

@@ -92,3 +92,24 @@ func TestServiceIsExposedOnlyWhereItsOwnerAllows(t *testing.T) {
 		}
 	}
 }
+
+func TestProtectionsAmongTheLabels(t *testing.T) {
+	for _, c := range []struct {
+		key, value     string
+		shared, closed bool
+	}{
+		{lb.AnnotationShared, "true", true, false},
+		{lb.AnnotationShared, "false", false, false},
+		{lb.AnnotationFailover, "west", true, true},
+		{lb.AnnotationFailoverStrict, "true", true, true},
+		{lb.AnnotationFailoverStrict, "false", true, false},
+	} {
+		s := annotatedService(map[string]string{lb.AnnotationGlobal: "true"})
+		s.Labels = map[string]string{c.key: c.value}
+
+		row, _, _ := servicerow.Convert(s)
+		if row.Shared != c.shared || (lb.OnlyClusters(row.Annotations) == lb.NoClusters) != c.closed {
+			t.Errorf("%+v: got %+v", c, row)
+		}
+	}
+}

@@ -21,6 +21,15 @@ import (
 func exportedAnnotations(e *v1beta1.ServiceExport, service *corev1.Service) (exported map[string]string, closed error) {
 	exported = e.Spec.ExportedAnnotations
 
+	misplaced := lb.AmongLabels(service.Labels, service.Annotations)
+	misplaced = append(misplaced, lb.AmongLabels(e.Labels, e.Annotations)...)
+	for _, r := range misplaced {
+		if r.Closes() && exported[r.Meant] == "" {
+			closed = fmt.Errorf("%w; the ServiceImport has no backends until this is fixed", r.Err)
+			return lb.WithOnlyClusters(exported, lb.NoClusters), closed
+		}
+	}
+
 	var only lb.ClusterSelector
 	for _, source := range []struct {
 		name        string

@@ -64,7 +64,7 @@ func Read(cluster string, text []byte) (d policy.Document, err error) {
 		d.Namespace = o.Metadata.Namespace
 	}
 	if !d.IsPolicy() {
-		d.Local = d.Kind == policy.KindNamespace && policy.IsLocalNamespace(o.Metadata.Annotations)
+		d.Local = d.Kind == policy.KindNamespace && policy.IsLocalNamespace(o.Metadata.Annotations, o.Metadata.Labels)
 		d.Labels = o.Metadata.Labels
 		if d.Kind == policy.KindCIDRGroup {
 			d.Addresses, err = readGroup(body["spec"])

@@ -123,6 +123,11 @@ func (fd Finder) annotationClosures(ctx context.Context) (lines []string, err er
 		}
 
 		normalized, _ := lb.NormalizeAnnotations(given)
+		misplaced := lb.AmongLabels(service.GetLabels(), normalized)
+		for _, r := range misplaced {
+			lines = append(lines, fmt.Sprintf("Service %s may lose or stop sharing its backends, because %v", name, r.Err))
+		}
+
 		if valid, _ := lb.SalvageAnnotations(normalized); lb.OnlyClusters(valid) == lb.NoClusters {
 			lines = append(lines, fmt.Sprintf("Service %s will have no backends; "+
 				"fix the annotation that its Event %s names", name, servicerow.ReasonInvalidAnnotation))
