@@ -207,7 +207,11 @@ func TestWhatIsNotSkipped(t *testing.T) {
 		"{apiVersion: gateway.networking.k8s.io/v1, kind: RoutePolicy, metadata: {name: a}}":                               "use causeway.io/v1",
 		"{apiVersion: gateway.kgateway.dev/v1, kind: TrafficPolicy, spec: {targetRefs: [{kind: HTTPRoute}], extAuth: {}}}": "drop an access control",
 		join([]string{application[1], "{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {name: a}, " +
-			"spec: {endpointSelector: {}, ingressDeny: [{toPorts: [{ports: [{port: http}]}]}]}}"}): "denies the port http by name",
+			"spec: {endpointSelector: {}, ingressDeny: [{toPorts: [{ports: [{port: http}]}]}]}}"}): "it names the port http",
+		join([]string{application[1], policy + "  ingress: [{ports: [{port: http}]}]"}): "use the number 8080",
+		join([]string{
+			strings.Replace(application[1], "containers", "initContainers", 1), policy + "  ingress: [{ports: [{port: http}]}]",
+		}): "use the number 8080",
 		secret + "data: {a: s3cret!}}":                "data.a must be base64",
 		secret + "stringdta: {a: s3cret}}":            "did you mean stringData?",
 		secret + "stringData: {a: s3cret}, sops: {}}": "it is encrypted",

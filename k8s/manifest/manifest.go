@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"io"
 	"reflect"
+	"sync"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/validation"
@@ -83,6 +84,8 @@ type parser struct {
 	Options
 	Set
 	problems manifestfile.Input
+	// workloads must not be called before Skipped is complete.
+	workloads func() []*podTemplate
 }
 
 func (p *parser) fail(o *Object, err error) {
@@ -97,6 +100,7 @@ func (p *parser) fail(o *Object, err error) {
 // ignored. The result does not depend on how they are spread over files and lists.
 func Parse(items []manifestfile.Item, o Options) (*Set, error) {
 	p := &parser{Options: o}
+	p.workloads = sync.OnceValue(p.decodeWorkloads)
 
 	var known []*Object
 	seen := map[routing.ID]*Object{}

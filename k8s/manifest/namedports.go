@@ -39,12 +39,12 @@ type podTemplates map[[3]string][]*podTemplate
 
 func (p *parser) podTemplates() podTemplates {
 	all := podTemplates{}
-	for _, o := range p.Skipped {
-		t := &podTemplate{of: o}
-		if p.Parts&Services == 0 || o.Parts != 0 || json.Unmarshal(o.Pod(), t) != nil {
-			continue
-		}
+	if p.Parts&Services == 0 {
+		return all
+	}
 
+	for _, t := range p.workloads() {
+		o := t.of
 		o.ID.Namespace = cmp.Or(o.ID.Namespace, p.Namespace, corev1.NamespaceDefault)
 		for key, value := range t.Metadata.Labels {
 			at := [3]string{o.ID.Namespace, key, value}
@@ -102,15 +102,18 @@ func (t *podTemplate) numberOf(port *lb.ServicePort) int32 {
 	return 0
 }
 
-// checkDeniedPorts rejects a rule that denies a workload's port by name. Policies know a name only
-// from a pod's label, so the rule would deny nothing while the Service uses the workload's number.
-func (p *parser) checkDeniedPorts(parsed *policy.Policy) error {
-	for _, spec := range parsed.Specs {
-		for _, rule := range spec.Rules {
-			for _, port := range rule.Ports {
-				if rule.Action == policy.Deny && port.Name != "" && p.hasWorkloadPort(port.Name) {
-					return fmt.Errorf("it denies the port %s by name, but without Kubernetes, policies do not know the "+
-						"ports of the input's workloads: use the number", port.Name)
+// checkNamedPorts rejects a rule that names a workload's port. Policies know a name only from a
+// pod's label, so the rule would match nothing while the Service uses the workload's number.
+func (p *parser) checkNamedPorts(parsed *policy.Policy) error {
+	for _, t := range p.workloads() {
+		namespace := cmp.Or(t.of.ID.Namespace, p.Namespace, corev1.NamespaceDefault)
+
+		for _, c := range slices.Concat(t.Spec.Containers, t.Spec.InitContainers) {
+			for _, port := range c.Ports {
+				_, isLabeled := t.Metadata.Labels[identity.PortLabels+port.Name]
+				if !isLabeled && parsed.NeedsPortName(namespace, port.Name) {
+					return fmt.Errorf("it names the port %s, but without Kubernetes, policies do not know the "+
+						"ports of the input's workloads: use the number %d", port.Name, port.ContainerPort)
 				}
 			}
 		}
@@ -118,14 +121,26 @@ func (p *parser) checkDeniedPorts(parsed *policy.Policy) error {
 	return nil
 }
 
-func (p *parser) hasWorkloadPort(name string) bool {
-	isNamed := func(port corev1.ContainerPort) bool { return port.Name == name }
+// decodeWorkloads returns the pod templates of the skipped objects.
+func (p *parser) decodeWorkloads() (all []*podTemplate) {
+	for _, o := range p.Skipped {
+		t := &podTemplate{of: o}
+		if o.Parts == 0 && json.Unmarshal(o.Pod(), t) == nil {
+			all = append(all, t)
+		}
+	}
+	return all
+}
 
-	return slices.ContainsFunc(p.Skipped, func(o *Object) bool {
-		var t podTemplate
-		_ = json.Unmarshal(o.Pod(), &t) // Other kinds have no containers.
-		return slices.ContainsFunc(t.Spec.Containers, func(c container) bool { return slices.ContainsFunc(c.Ports, isNamed) })
-	})
+// CheckPortNames is the same check for a policy and a Service that are applied separately.
+func CheckPortNames(parsed *policy.Policy, s *lb.Service) error {
+	for _, port := range s.Ports {
+		if port.TargetPort != 0 && parsed.NeedsPortName(s.Name.Namespace, port.TargetName) {
+			return fmt.Errorf("%s names the port %s, which Service %s knows from its workload, but without Kubernetes, "+
+				"policies do not: use the number %d in the policy", parsed.Ref, port.TargetName, s.Name, port.TargetPort)
+		}
+	}
+	return nil
 }
 
 // portsOnly returns a workload as a Pod that has only its labels and ports.

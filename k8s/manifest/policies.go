@@ -12,8 +12,8 @@ func (p *parser) parsePolicy(o *Object) (policy.Document, error) {
 	}
 
 	parsed, err := manifest.Parse(&d)
-	if err != nil {
+	if err != nil || !p.Applying {
 		return d, err
 	}
-	return d, p.checkDeniedPorts(parsed)
+	return d, p.checkNamedPorts(parsed)
 }

@@ -61,6 +61,9 @@ func (p *Policies) postPolicies(r *http.Request) (any, error) {
 	if err := checkSizes(set.Policies); err != nil {
 		return nil, err
 	}
+	if err := p.cfg.view().checkPortNames(set.Policies); err != nil {
+		return nil, err
+	}
 
 	// Secrets come first, so that no policy is enforced without them.
 	stored, err := p.cfg.Secrets.Apply(r.Context(), set.Keys, api.IsDryRun(r))

@@ -74,6 +74,9 @@ func (s *Declarer) change(ctx context.Context, manifests []byte, deleting, dryRu
 		}
 
 		if !dryRun {
+			if err := s.checkPortNames(p.applied); err != nil {
+				return nil, err
+			}
 			err = p.commit(ctx)
 		}
 		if errors.Is(err, kvstore.ErrConflict) {
