@@ -50,6 +50,9 @@ type Deriver struct {
 	udpRows   *udpWriter
 	redirects *localRedirects
 
+	// localNamespaces has those whose services were last derived as not global.
+	localNamespaces map[string]bool
+
 	follow *table.Follow
 	// running is set before Run reads the tables.
 	running atomic.Bool
@@ -81,6 +84,8 @@ func New(
 		dirty:          map[lb.Name]struct{}{}, uses: newPortUses(), udp: newUDPGateways(),
 		steering: newSteering(tables),
 		drained:  make(chan struct{}, 1),
+
+		localNamespaces: map[string]bool{},
 	}
 	b.clusters = newClusterState(tables, node.Cluster, func(name lb.Name) { b.dirty[name] = struct{}{} })
 	b.frontends = &frontendWriter{
@@ -203,6 +208,7 @@ func (b *Deriver) inputs() *table.Follow {
 			}
 			return nil
 		}),
+		table.Each(t.Documents, b.onDocument),
 		table.Each(t.Drains, b.clusters.onDrain),
 		table.When(func() <-chan struct{} { return b.clusters.released }, func(read statedb.ReadTxn) error {
 			b.steering.markAll()

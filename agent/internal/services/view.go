@@ -64,6 +64,12 @@ func (v *viewer) sharedView(txn statedb.ReadTxn, name lb.Name) lb.ServiceView {
 		Declared:  v.tables.ServicesNamed(txn, name), PolicyFrontends: v.policyFrontends.Load(),
 		Maglev: v.maglev,
 	}
+	// Without Kubernetes, a Service is stored as global whatever its Namespace says.
+	if own := view.Of(view.Self); own != nil && own.Global && v.tables.IsLocalNamespace(txn, view.Self, name.Namespace) {
+		own.Global = false
+		own.Shared = false
+	}
+
 	view.Boundary = table.Boundary(v.tables, txn, v.node.NodeName(), v.boundaries.Selector(name, &view))
 	return view
 }
