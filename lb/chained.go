@@ -16,8 +16,12 @@ func (v ServiceView) serves(s *Service) bool {
 			return v.Access.pending(p.key())
 		}))
 	proxied := v.asksForL7(s) || v.hasMeshRoutes() || len(v.Proxied) > 0
-	return s.Cluster == v.Self && (restricted || proxied)
+	return s.Cluster == v.Self && (restricted || proxied || v.excludesSelf())
 }
+
+// excludesSelf reports whether the boundary keeps clients from the local backends, which the
+// cluster's own load balancer would use.
+func (v ServiceView) excludesSelf() bool { return !v.Boundary.Admits(v.Self) }
 
 // asksForL7 reports whether a declaration has AnnotationL7, and no other proxy
 // implements it.
@@ -42,7 +46,7 @@ func (v ServiceView) hasUse(role Use) bool {
 // its node port and external IPs.
 func (v ServiceView) publishes(own *Service, p ServicePort) bool {
 	return !own.Headless && (!v.GlobalOnly || v.routesEverywhere(p) ||
-		(v.GlobalExternal && (own.Global || (v.serves(own) && own.l7External()))))
+		(v.GlobalExternal && (own.Global || v.excludesSelf() || (v.serves(own) && own.l7External()))))
 }
 
 // InClusterMesh reports whether Cilium's ClusterMesh would also give a local

@@ -98,3 +98,25 @@ func TestWhatAChainedNodeServes(t *testing.T) {
 		}
 	}
 }
+
+func TestChainedServiceOutsideItsBoundaryIsNotLeftToKubeProxy(t *testing.T) {
+	own := Service{
+		Cluster: "east", ClusterID: 1, Name: Name{Namespace: "shop", Name: "db"},
+		ClusterIPs:  []netip.Addr{netip.MustParseAddr("10.96.0.9")},
+		ExternalIPs: []netip.Addr{netip.MustParseAddr("192.0.2.1")},
+		Ports:       []ServicePort{{Protocol: "TCP", Port: 80}},
+	}
+
+	for selector, want := range map[ClusterSelector]int{"cluster=east": 0, "cluster=west": 2, NoClusters: 2} {
+		view := ServiceView{Self: "east", SelfID: 1, GlobalOnly: true, GlobalExternal: true, Declared: []Service{own}}
+		view.Boundary = Fleet{"east": ""}.Boundary("east", selector)
+
+		taken := map[netip.Addr]bool{}
+		for _, f := range Resolve(view, nil).Frontends {
+			taken[f.Address] = !f.PolicyOnly
+		}
+		if len(taken) != want || (want > 0 && !taken[own.ClusterIPs[0]]) {
+			t.Errorf("%s: Causeway takes %v", selector, taken)
+		}
+	}
+}
