@@ -50,3 +50,11 @@ func Boundary(t *Tables, txn statedb.ReadTxn, self identity.NodeName, s lb.Clust
 	}
 	return TrustedLabels(t, txn, self).Boundary(self.Cluster, s)
 }
+
+// CheckPrimary is [lb.ServiceView.CheckPrimary] with the current peers.
+func CheckPrimary(t *Tables, txn statedb.ReadTxn, view *lb.ServiceView) error {
+	return view.CheckPrimary(func(cluster string) bool {
+		_, _, isPeer := t.Peers.Get(txn, t.Peers.ByKey(cluster))
+		return isPeer
+	})
+}

@@ -26,6 +26,8 @@ type services struct {
 	preserving map[lb.Name]struct{}
 	local      localNamespaces
 	envoy      envoyRedirects
+	// standbys is keyed by the names of their derived Services.
+	standbys map[lb.Name]standby
 }
 
 func (s *services) all(txn statedb.WriteTxn, objects []*corev1.Service) error {
@@ -56,8 +58,11 @@ func (s *services) put(txn statedb.WriteTxn, object *corev1.Service) error {
 		object, ignored = servicerow.WithoutExternalIPs(object)
 	}
 	row, warnings, ok := servicerow.Convert(object)
+	delete(s.standbys, lb.DerivedName(name))
 	if ok {
-		warnings = append(warnings, ignored...)
+		row.Cluster = s.cfg.Cluster
+		row.ClusterID = s.cfg.ClusterID
+		warnings = s.closeStandby(txn, &row, append(warnings, ignored...))
 	}
 	delete(s.labels, name)
 	if row.SyncsSlices() {
@@ -82,9 +87,10 @@ func (s *services) put(txn statedb.WriteTxn, object *corev1.Service) error {
 	if !ok {
 		return s.removeRow(txn, name)
 	}
-	row.Cluster = s.cfg.Cluster
-	row.ClusterID = s.cfg.ClusterID
 	if err := s.write(txn, row); err != nil {
+		return err
+	}
+	if err := s.recheckStandby(txn, name); err != nil {
 		return err
 	}
 	if err := s.endpointSlices.serviceChanged(txn, name); err != nil {
@@ -103,6 +109,7 @@ func (s *services) remove(txn statedb.WriteTxn, name lb.Name) error {
 	delete(s.placeholders, name)
 	delete(s.preserving, name)
 	delete(s.local.demoted, name)
+	delete(s.standbys, lb.DerivedName(name))
 	s.activeMulticluster.serviceChanged(name)
 	s.cfg.Refusals.Clear(s.cfg.Cluster, rejectionKey(name))
 	return s.removeRow(txn, name)
@@ -116,6 +123,9 @@ func (s *services) removeRow(txn statedb.WriteTxn, name lb.Name) error {
 		return err
 	}
 	if err := table.Remove(txn, s.cfg.Tables.Services, s.cfg.Cluster+"/"+name.String()); err != nil {
+		return err
+	}
+	if err := s.recheckStandby(txn, name); err != nil {
 		return err
 	}
 	return s.endpointSlices.serviceChanged(txn, name)

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 
+	"causeway/clustermesh/table"
 	"causeway/internal/problem"
 	"causeway/internal/version"
 	"causeway/lb"
@@ -18,6 +19,10 @@ func (s Snapshot) Problems(services []lb.Name) (all problem.List) {
 		return nil
 	}
 	for _, name := range services {
+		if err := table.CheckPrimary(s.Tables, s.Read, new(s.view(name))); err != nil {
+			all = append(all, problem.New(problem.Boundary, "service %s has no backends, because %v", name, err).
+				About(problem.Service, name))
+		}
 		for _, mistake := range s.problemsOf(name) {
 			all = append(all, problem.New(problem.Boundary,
 				"%s of service %s: %s", lb.AnnotationOnlyClusters, name, mistake).

@@ -109,6 +109,9 @@ func (p *plan) declare(ctx context.Context, d manifest.Declaration) error {
 
 	d.Cluster = p.Cluster.Name
 	d.ClusterID = uint8(p.Cluster.ID)
+	if err := lb.CheckMerged(&d.Service, d.Cluster); err != nil {
+		return api.Invalid("service %s: %w", d.Name, err)
+	}
 	now := boundary.Snapshot{Tables: p.Tables, Read: p.Tables.DB.ReadTxn()}
 	if err := now.CheckEnforced(&d.Service); err != nil {
 		return api.Conflict("%w", err)
@@ -171,7 +174,8 @@ func (p *plan) unexport(ctx context.Context, name lb.Name, withService bool) err
 
 	result := api.ServiceResult{Service: name, Export: true, Action: "deleted"}
 	local := old.WithoutExport()
-	switch _, err := lb.ParseAnnotations(local.Annotations); {
+	_, invalid := lb.ParseAnnotations(local.Annotations)
+	switch err := cmp.Or(invalid, lb.CheckMerged(&local, p.Cluster.Name)); {
 	case !old.HasExport:
 		result.Action = api.NotFound
 	case withService:

@@ -70,7 +70,11 @@ func (v *viewer) sharedView(txn statedb.ReadTxn, name lb.Name) lb.ServiceView {
 		own.Shared = false
 	}
 
-	view.Boundary = table.Boundary(v.tables, txn, v.node.NodeName(), v.boundaries.Selector(name, &view))
+	selector := v.boundaries.Selector(name, &view)
+	if table.CheckPrimary(v.tables, txn, &view) != nil {
+		selector = lb.NoClusters
+	}
+	view.Boundary = table.Boundary(v.tables, txn, v.node.NodeName(), selector)
 	return view
 }
 

@@ -140,3 +140,12 @@ func TestATypoKeepsThePreviousValue(t *testing.T) {
 		t.Errorf("the declaration became %s", ops[0].Value)
 	}
 }
+
+func TestANewObjectWithAnInvalidOrderPublishesNothing(t *testing.T) {
+	var s store
+	s.update(valid("a", 1, "shop.g.test", lb.AnnotationFailover, "east;west"))
+	s.expect(t)
+
+	s.update(valid("a", 1, "shop.g.test", lb.AnnotationFailover, "east,west"))
+	s.expect(t, "a shop.g.test")
+}

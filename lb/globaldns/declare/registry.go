@@ -119,6 +119,10 @@ func (r *Registry) grant(request Request, owned owners) *globaldns.Declaration {
 	if request.keepEndpoint {
 		d.Endpoint = before.Endpoint
 	}
+	if request.keepSplit && r.previous[request.Key()] == nil {
+		warn("no name is published until the weights or the order are valid, because this cluster may be a standby")
+		return nil
+	}
 	if request.keepSplit {
 		d.Split = before.Split
 	}

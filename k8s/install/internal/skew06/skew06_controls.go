@@ -128,6 +128,10 @@ func (fd Finder) annotationClosures(ctx context.Context) (lines []string, err er
 			lines = append(lines, fmt.Sprintf("Service %s may lose or stop sharing its backends, because %v", name, r.Err))
 		}
 
+		if _, decided := normalized[lb.AnnotationGlobal]; !decided && given[lb.AnnotationFailoverStrict] == "true" {
+			lines = append(lines, fmt.Sprintf("Service %s will have no backends in a standby cluster, unless it has a "+
+				`ServiceExport; add %s: "true"`, name, lb.AnnotationGlobal))
+		}
 		if valid, _ := lb.SalvageAnnotations(normalized); lb.OnlyClusters(valid) == lb.NoClusters {
 			lines = append(lines, fmt.Sprintf("Service %s will have no backends; "+
 				"fix the annotation that its Event %s names", name, servicerow.ReasonInvalidAnnotation))
