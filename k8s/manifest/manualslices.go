@@ -81,7 +81,7 @@ func attachSlice(services map[lb.Name]*lb.Service, s *discoveryv1.EndpointSlice)
 				lb.SliceBackend{Address: address, Terminating: terminating, Hostname: fields.Value(e.Hostname)})
 		}
 	}
-	if len(manual.Backends) > 0 {
+	if len(manual.Backends) > 0 && !lb.IsInMaintenance(s.Annotations) {
 		service.Slices = append(service.Slices, manual)
 	}
 	return checkStorable(*service)

@@ -23,6 +23,7 @@ type knownSlice struct {
 	// evaluated independently.
 	hasDuplicates bool
 	ipv6          bool
+	inMaintenance bool
 }
 
 // knownEndpoint is one endpoint of a slice.
@@ -66,7 +67,8 @@ func (k knownSlice) read(s *wireSlice, pool interner) (knownSlice, sliceDiff, er
 func (k knownSlice) compare(s *wireSlice, pool interner, trusted bool) (now knownSlice, diff sliceDiff, err error) {
 	now = knownSlice{service: k.service, ports: backendPorts(s.ports), parts: k.parts}
 	now.ipv6 = s.addressType == discoveryv1.AddressTypeIPv6
-	if slices.Equal(now.ports, k.ports) {
+	now.inMaintenance = s.inMaintenance
+	if slices.Equal(now.ports, k.ports) && now.inMaintenance == k.inMaintenance {
 		now.ports = k.ports
 	} else {
 		trusted = false // all rows change
@@ -156,6 +158,9 @@ func (k *knownSlice) decode(s *wireSlice, fresh []int, pool interner) (map[int]l
 		b, replica, err := readEndpoint(s.endpoints[i], pool)
 		if err != nil {
 			return nil, fmt.Errorf("EndpointSlice %s/%s, endpoint %d: %w", s.Namespace, s.Name, i, err)
+		}
+		if k.inMaintenance {
+			continue
 		}
 		k.endpoints[i].replica = replica
 		if !b.Address.IsValid() {

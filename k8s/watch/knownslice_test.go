@@ -260,3 +260,23 @@ func FuzzWireSlice(f *testing.F) {
 		}
 	})
 }
+
+func TestSliceWithWeight0HasNoBackends(t *testing.T) {
+	s, tables := benchSource(t)
+	slice := newSlice("a", "shop", endpoint("10.1.0.1", ""), endpoint("10.1.0.2", ""))
+
+	for _, step := range []struct {
+		weight   string
+		backends int
+	}{{"70", 2}, {"0", 0}, {"0", 0}, {"none", 2}} {
+		slice.Annotations = map[string]string{lb.AnnotationWeight: step.weight}
+		if err := s.sliceStore().Update(onWire(t, slice)); err != nil {
+			t.Fatal(err)
+		}
+
+		listed := tables.ListedFrom(tables.DB.ReadTxn(), "east", lb.Name{Name: "shop"})
+		if len(listed) != step.backends {
+			t.Errorf("with the weight %s, the backends are %v", step.weight, listed)
+		}
+	}
+}

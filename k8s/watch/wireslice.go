@@ -20,6 +20,8 @@ type wireSlice struct {
 	addressType discoveryv1.AddressType
 	ports       []discoveryv1.EndpointPort
 	endpoints   [][]byte // each a discoveryv1.Endpoint
+	// inMaintenance outlasts the annotation, which slimMeta removes.
+	inMaintenance bool
 }
 
 func (s *wireSlice) key() types.NamespacedName {
@@ -47,7 +49,9 @@ func (s *wireSlice) Unmarshal(data []byte) error {
 	return eachField(data, func(number protowire.Number, value []byte) error {
 		switch number {
 		case sliceMetadata:
-			return s.ObjectMeta.Unmarshal(value)
+			err := s.ObjectMeta.Unmarshal(value)
+			s.inMaintenance = lb.IsInMaintenance(s.Annotations)
+			return err
 		case sliceEndpoints:
 			s.endpoints = append(s.endpoints, value)
 		case slicePorts:

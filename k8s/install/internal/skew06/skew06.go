@@ -53,23 +53,30 @@ func (fd Finder) CheckProbes(ctx context.Context, o options.Options) error {
 // Closures describes what an upgrade from the previous version will close, each with the step
 // that keeps it open. The lines are valid even with an error, which names what was not examined.
 func (fd Finder) Closures(ctx context.Context, o options.Options, mesh MeshState) ([]string, error) {
-	policies, policiesErr := fd.policyClosures(ctx)
-	gateways, gatewaysErr := fd.gatewayPolicyClosures(ctx, o)
-	ports, portsErr := fd.portClosures(ctx, o)
-	svids, svidsErr := fd.workloadAPIClosures(ctx, o)
-	plugins, pluginsErr := fd.PluginPolicyClosures(ctx, o)
-	chained, chainedErr := fd.chainedClosures(ctx, o, mesh.Peers)
-	imports, importsErr := fd.importClosures(ctx)
-	controls, controlsErr := fd.controlClosures(ctx, o)
-	audiences, audiencesErr := fd.audienceClosures(ctx)
-	settings, settingsErr := fd.settingClosures(ctx)
-	annotated, annotatedErr := fd.annotationClosures(ctx)
-	ingresses, ingressesErr := fd.ingressClosures(ctx, o)
+	var all []string
+	var errs []error
+	add := func(lines []string, err error) {
+		all = append(all, lines...)
+		errs = append(errs, err)
+	}
 
-	all := slices.Concat(policies, gateways, ports, plugins, chained, imports, controls, audiences, annotated, ingresses, svids,
-		settings, clientIPClosures(o, mesh.Peers), nodeServerClosures(mesh.Peers), tokenClosures(mesh.Tokens), clusterIPClosures(mesh))
-	return all, errors.Join(policiesErr, gatewaysErr, portsErr, pluginsErr, chainedErr, importsErr, controlsErr, audiencesErr,
-		settingsErr, annotatedErr, ingressesErr, svidsErr)
+	add(fd.policyClosures(ctx))
+	add(fd.gatewayPolicyClosures(ctx, o))
+	add(fd.portClosures(ctx, o))
+	add(fd.PluginPolicyClosures(ctx, o))
+	add(fd.chainedClosures(ctx, o, mesh.Peers))
+	add(fd.importClosures(ctx))
+	add(fd.controlClosures(ctx, o))
+	add(fd.audienceClosures(ctx))
+	add(fd.annotationClosures(ctx))
+	add(fd.sliceClosures(ctx))
+	add(fd.ingressClosures(ctx, o))
+	add(fd.workloadAPIClosures(ctx, o))
+	add(fd.settingClosures(ctx))
+
+	all = slices.Concat(all,
+		clientIPClosures(o, mesh.Peers), nodeServerClosures(mesh.Peers), tokenClosures(mesh.Tokens), clusterIPClosures(mesh))
+	return all, errors.Join(errs...)
 }
 
 func (fd Finder) importClosures(ctx context.Context) (lines []string, err error) {

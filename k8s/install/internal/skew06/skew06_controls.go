@@ -140,6 +140,18 @@ func (fd Finder) annotationClosures(ctx context.Context) (lines []string, err er
 	return lines, err
 }
 
+// sliceClosures names the EndpointSlices whose weight 0.6.0 has ignored.
+func (fd Finder) sliceClosures(ctx context.Context) (lines []string, err error) {
+	err = kube.Scan(ctx, fd.api, kinds.Named("EndpointSlice"), func(object rollback.Object) {
+		slice := unstructured.Unstructured{Object: object}
+		if lb.IsInMaintenance(slice.GetAnnotations()) {
+			lines = append(lines, fmt.Sprintf("EndpointSlice %s/%s will get no new connections; to keep them, remove %s",
+				slice.GetNamespace(), slice.GetName(), lb.AnnotationWeight))
+		}
+	})
+	return lines, err
+}
+
 // ingressClosures names the Ingresses that will serve fewer requests.
 func (fd Finder) ingressClosures(ctx context.Context, o options.Options) (lines []string, err error) {
 	if !o.Gateway.Enabled {

@@ -43,6 +43,9 @@ func TestUpgradeNamesSettingsThatWillClose(t *testing.T) {
 			{metadata: {namespace: shop, name: iap, annotations: {cloud.google.com/backend-config: '{"default": "login"}'}}},
 			{metadata: {namespace: shop, name: web, annotations: {service.cilium.io/global: "true", causeway.io/l7-timout: 1s,
 				causeway.io/global-dns: "true"}}}]}`,
+		"endpointslices": `{apiVersion: discovery.k8s.io/v1, kind: EndpointSliceList, items: [
+			{metadata: {namespace: shop, name: old, annotations: {service.cilium.io/weight: "0"}}},
+			{metadata: {namespace: shop, name: new, annotations: {service.cilium.io/weight: "70"}}}]}`,
 		"ingresses": `{apiVersion: networking.k8s.io/v1, kind: IngressList, items: [
 			{metadata: {namespace: shop, name: blog}, spec: {ingressClassName: causeway, defaultBackend: {}, rules: [{host: a}]}},
 			{metadata: {namespace: shop, name: office, annotations: {k8s.apisix.apache.org/allowlist-source-range: 192.0.2.0/24}},
@@ -63,6 +66,10 @@ func TestUpgradeNamesSettingsThatWillClose(t *testing.T) {
 	names := regexp.MustCompile(`shop/\w+`).FindAllString(fmt.Sprint(audiences, annotated, ingresses), -1)
 	if got := strings.Join(names, " "); got != "shop/any shop/db shop/edge shop/blog shop/office shop/secure shop/admin" {
 		t.Errorf("it names %q: %v, %v, %v", got, audiencesErr, annotatedErr, ingressesErr)
+	}
+
+	if lines, err := cluster.sliceClosures(t.Context()); len(lines) != 1 || !strings.Contains(lines[0], "shop/old") {
+		t.Errorf("of the EndpointSlices, it names %q: %v", lines, err)
 	}
 }
 
