@@ -122,5 +122,17 @@ func (o *Options) HelmValues() ([]byte, error) {
 	return yaml.Marshal(t)
 }
 
+// ValuesToKeep is HelmValues for a user's file. It omits a number of etcd members that a release
+// leaves to the controller, which would otherwise stop etcd's growth, or undo it.
+//
+// The CLI's installations keep the number, because their pods and volumes are rendered from it.
+func (o *Options) ValuesToKeep() ([]byte, error) {
+	kept := *o
+	if o.GrowsStore && o.Release != "" {
+		kept.Etcd.Members = 0
+	}
+	return kept.HelmValues()
+}
+
 // ValueType returns the Go type of an option's field.
 func ValueType(o installopt.Option) reflect.Type { return o.In(new(Values)).Type() }

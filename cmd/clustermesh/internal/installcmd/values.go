@@ -31,7 +31,7 @@ To move an installation from the CLI to Helm, see clustermesh handover.`,
 			if err != nil {
 				return err
 			}
-			values, err := o.HelmValues()
+			values, err := o.ValuesToKeep()
 			if err == nil {
 				_, err = e.Out.Write(values)
 			}
