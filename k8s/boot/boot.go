@@ -9,6 +9,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"sync/atomic"
 
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -20,6 +21,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"causeway/k8s"
+	"causeway/k8s/internal/watch"
 	"causeway/policy"
 	"causeway/policy/manifest"
 )
@@ -78,7 +80,7 @@ func New(cfg k8s.Config) (*Boot, error) {
 
 // BootPod holds the facts that decide whether a pod may start without Causeway.
 type BootPod struct {
-	// Selected names an enforced policy of Cilium's kinds that selects the pod, or
+	// Selected names a policy that selects the pod and that only Causeway enforces, or
 	// is empty.
 	Selected string
 	// System is true in kube-system.
@@ -105,7 +107,7 @@ func (b *Boot) Pod(ctx context.Context, namespace, name, uid string) (out BootPo
 	if err != nil {
 		return out, err
 	}
-	policies, err := b.ciliumPolicies(ctx, namespace, 0)
+	policies, err := b.listPolicies(ctx, namespace, 0)
 	if err != nil {
 		return out, err
 	}
@@ -121,23 +123,33 @@ func bootPod(
 	out.System = pod.Namespace == metav1.NamespaceSystem
 	out.Essential = (out.System && critical) || slices.Contains(listed, pod.Namespace)
 	end := policy.End{Kind: policy.Pod, Cluster: cluster, Namespace: own.Labels, Labels: k8s.SelectableLabels(pod)}
+
+	policies, err := unreadByPlugins(cluster, objects)
+	if selecting := policy.Selecting(policy.Enforced(policies), &end); len(selecting) > 0 {
+		out.Selected = selecting[0].Ref.Kind + " " + selecting[0].Ref.Name
+	}
+	return out, err
+}
+
+// unreadByPlugins parses the policies that only Causeway enforces inside a chained cluster.
+func unreadByPlugins(cluster string, objects []unstructured.Unstructured) (all []*policy.Policy, err error) {
 	for i := range objects {
 		text, err := objects[i].MarshalJSON()
 		if err != nil {
-			return out, err
+			return nil, err
 		}
 		d, err := manifest.Read(cluster, text)
 		if err != nil {
-			return out, fmt.Errorf("%s %s: %w", objects[i].GetKind(), objects[i].GetName(), err)
+			return nil, fmt.Errorf("%s %s: %w", objects[i].GetKind(), objects[i].GetName(), err)
 		}
+
 		// An invalid policy selects every pod that it may have been meant for.
 		p, _ := manifest.Parse(&d)
-		if len(policy.Selecting(policy.Enforced([]*policy.Policy{p}), &end)) > 0 {
-			out.Selected = d.Kind + " " + d.Name
-			break
+		if !p.ReadByPlugins() {
+			all = append(all, p)
 		}
 	}
-	return out, nil
+	return all, nil
 }
 
 // readNamespace lists, because agents may not get Namespaces.
@@ -153,22 +165,29 @@ func (b *Boot) readNamespace(ctx context.Context, name string) (*corev1.Namespac
 	return &list.Items[0], nil
 }
 
-// ciliumPolicies lists the policies that only Causeway enforces inside a chained
-// cluster: those of one or all namespaces, and the cluster-wide ones. limit
-// applies to each kind, unless it is 0.
-func (b *Boot) ciliumPolicies(
+// listPolicies lists the kinds that a primary CNI plugin may ignore: the policies of one or
+// all namespaces, and the cluster-wide ones. limit applies to each of Cilium's kinds, unless it is 0.
+func (b *Boot) listPolicies(
 	ctx context.Context, namespace string, limit int64,
 ) (all []unstructured.Unstructured, err error) {
 	for _, t := range manifest.Types {
-		if t.Kind != policy.KindCilium && t.Kind != policy.KindCiliumClusterwide {
+		options := metav1.ListOptions{Limit: limit}
+		switch t.Kind {
+		case policy.KindCilium, policy.KindCiliumClusterwide:
+		case policy.KindClusterNetworkPolicy:
+			options.Limit = 0 // Only some of them count.
+		default:
 			continue
 		}
+
 		in := namespace
 		if !t.Namespaced {
 			in = metav1.NamespaceAll
 		}
-		resource := schema.GroupVersionResource{Group: t.Group, Version: t.Versions[0], Resource: t.Resource}
-		list, err := b.dynamic.Resource(resource).Namespace(in).List(ctx, metav1.ListOptions{Limit: limit})
+		list, err := watch.FirstServed(new(atomic.Int32), len(t.Versions), func(i int) (*unstructured.UnstructuredList, error) {
+			resource := schema.GroupVersionResource{Group: t.Group, Version: t.Versions[i], Resource: t.Resource}
+			return b.dynamic.Resource(resource).Namespace(in).List(ctx, options)
+		})
 		if apierrors.IsNotFound(err) { // no CRD
 			continue
 		}
@@ -180,10 +199,15 @@ func (b *Boot) ciliumPolicies(
 	return all, nil
 }
 
-// HasPolicies reports whether the cluster has a policy of Cilium's kinds.
+// HasPolicies reports whether the cluster has a policy that only Causeway enforces.
 func (b *Boot) HasPolicies(ctx context.Context) (bool, error) {
-	some, err := b.ciliumPolicies(ctx, metav1.NamespaceAll, 1)
-	return len(some) > 0, err
+	some, err := b.listPolicies(ctx, metav1.NamespaceAll, 1)
+	if err != nil {
+		return false, err
+	}
+
+	policies, err := unreadByPlugins(b.cluster, some)
+	return len(policies) > 0, err
 }
 
 // Shared returns the value of the cluster's last SetShared.

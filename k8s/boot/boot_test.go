@@ -2,11 +2,17 @@ package boot
 
 import (
 	"cmp"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"strings"
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/client-go/dynamic"
+	"k8s.io/client-go/rest"
 	"sigs.k8s.io/yaml"
 
 	"causeway/policy"
@@ -62,6 +68,49 @@ func TestBootPod(t *testing.T) {
 		got, err := bootPod("east", pod, own, system, policies)
 		if err != nil || (got.Selected != "") != tc.selected || got.Essential != tc.essential {
 			t.Errorf("%s: %+v, %v", name, got, err)
+		}
+	}
+}
+
+func TestPodsWaitForADenyingClusterNetworkPolicy(t *testing.T) {
+	const item = `{"apiVersion": "policy.networking.k8s.io/v1alpha2", "kind": "ClusterNetworkPolicy",
+		"metadata": {"name": "%d"}, "spec": {"tier": "Admin", "priority": 1, "subject": {"namespaces": {}},
+		"egress": [{"action": %q, "to": [{"networks": ["0.0.0.0/0"]}]}]}}`
+
+	for actions, waits := range map[string]bool{"Accept": false, "Accept Deny": true} {
+		var items []string
+		for i, action := range strings.Fields(actions) {
+			items = append(items, fmt.Sprintf(item, i, action))
+		}
+
+		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if !strings.HasSuffix(r.URL.Path, "/v1alpha2/clusternetworkpolicies") {
+				http.NotFound(w, r)
+				return
+			}
+
+			page := items
+			if r.URL.Query().Has("limit") {
+				page = items[:1]
+			}
+			w.Header().Set("Content-Type", "application/json")
+			fmt.Fprintf(w, `{"apiVersion": "v1", "kind": "List", "items": [%s]}`, strings.Join(page, ","))
+		}))
+		defer server.Close()
+		b := &Boot{cluster: "east", dynamic: dynamic.NewForConfigOrDie(&rest.Config{Host: server.URL})}
+
+		if has, err := b.HasPolicies(t.Context()); err != nil || has != waits {
+			t.Errorf("%s: pods need the agent: %v, %v", actions, has, err)
+		}
+
+		objects, err := b.listPolicies(t.Context(), "shop", 0)
+		if err != nil {
+			t.Fatal(err)
+		}
+		pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "shop"}}
+		got, err := bootPod("east", pod, new(corev1.Namespace), new(corev1.Namespace), objects)
+		if err != nil || (got.Selected != "") != waits {
+			t.Errorf("%s: %+v, %v", actions, got, err)
 		}
 	}
 }
