@@ -87,7 +87,7 @@ func (p *policiesPart) config(ctx context.Context) (_ policies.Config, err error
 		File: filepath.Join(c.StateDir, "policies.json"), Log: p.log, Now: p.clock.Now, Cilium: p.cilium.primary,
 		Keys: p.inspectionKeys, Secrets: p.inspectionSecrets, Mode: c.Policy.mode(),
 		MeshPorts:      append(meshPorts, p.cilium.wireGuardPorts...),
-		StorePorts:     append(storePorts(c.KVStore.Endpoints), c.ControlPorts.ports()...),
+		StorePorts:     append(storePorts(c.KVStore.Endpoints, c.Kubernetes.Enabled()), c.ControlPorts.ports()...),
 		WireGuardPorts: p.cilium.wireGuardPorts, TransitPort: c.Transit.Port, PeerPorts: c.peerPorts(),
 		JoinedHost:         c.Joined,
 		SetPolicyFrontends: p.balancer.SetPolicyFrontends,
@@ -162,10 +162,14 @@ func (c ControlPortsConfig) ports() []uint16 {
 	return ports
 }
 
-// storePorts returns the local etcd's ports, and the default client and member
-// ports of etcd and of "clustermesh install", which peers may use.
-func storePorts(endpoints []string) []uint16 {
-	ports := []uint16{2379, 2380, ports.EtcdClient, ports.EtcdPeer}
+// storePorts returns the local etcd's ports, and the default client and member ports of
+// "clustermesh install" and of etcd. In Kubernetes, the latter are those of its own etcd.
+func storePorts(endpoints []string, kubernetes bool) []uint16 {
+	ports := []uint16{ports.EtcdClient, ports.EtcdPeer}
+	if !kubernetes {
+		ports = append(ports, 2379, 2380)
+	}
+
 	for _, e := range endpoints {
 		if port, err := strconv.ParseUint(strings.TrimSuffix(e[strings.LastIndex(e, ":")+1:], "/"),
 			10, 16); err == nil {

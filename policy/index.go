@@ -29,6 +29,11 @@ func NewIndex(peers map[ID]Peer) *Index {
 		switch anchor := mostSelective(p.Pods); {
 		case p.Block.IsValid():
 			x.blocks[p.Block] = append(x.blocks[p.Block], id)
+		case len(p.Addresses) > 0:
+			for _, a := range p.Addresses {
+				one := netip.PrefixFrom(a, a.BitLen())
+				x.blocks[one] = append(x.blocks[one], id)
+			}
 		case anchor != nil:
 			if x.byLabel[anchor.Key] == nil {
 				x.byLabel[anchor.Key] = map[string][]ID{}

@@ -186,13 +186,15 @@ func (p Port) has(protocol Protocol, port uint16) bool {
 func (p Protocol) hasPorts() bool { return p == TCP || p == UDP || p == SCTP }
 
 // Peer matches the other end of a connection. Exactly one of Any, Kind, Block,
-// Name and Of is set.
+// Addresses, Name and Of is set.
 type Peer struct {
 	Any  bool
 	Kind Kind
 	// Pods selects the pods if Kind is Pod.
 	Pods  Selector
 	Block netip.Prefix
+	// Addresses are sorted. Unlike a Block for each, they need only one rule entry per port.
+	Addresses []netip.Addr `json:",omitempty"`
 	// Name matches the addresses to which the pod has resolved matching DNS names.
 	Name Pattern
 	// Of refers to objects that define the peers; see Policy.Resolve.
@@ -223,6 +225,8 @@ func (p *Peer) Matches(e *End) bool {
 		return p.Kind == e.Kind && p.selects(e)
 	case p.Name != "":
 		return slices.ContainsFunc(e.Names, p.Name.Matches)
+	case e.Within.IsValid() && len(p.Addresses) > 0:
+		return false
 	case e.Within.IsValid():
 		return p.containsAll(e.Within)
 	case e.Address.IsUnspecified():
@@ -233,6 +237,10 @@ func (p *Peer) Matches(e *End) bool {
 
 // covers reports whether a prefix is in the block and outside its exceptions.
 func (p *Peer) covers(inner netip.Prefix) bool {
+	if len(p.Addresses) > 0 {
+		_, found := slices.BinarySearchFunc(p.Addresses, inner.Addr(), netip.Addr.Compare)
+		return found && inner.IsSingleIP()
+	}
 	return iprange.Contains(p.Block, inner) && !iprange.AnyContains(p.Except, inner)
 }
 
@@ -245,6 +253,8 @@ func (p Peer) String() string {
 		return "pods with " + p.Pods.String()
 	case p.Kind != "":
 		return string(p.Kind)
+	case len(p.Addresses) > 0:
+		return fmt.Sprint(len(p.Addresses), " addresses")
 	case p.Name != "":
 		text = string(p.Name)
 	case len(p.Except) > 0:

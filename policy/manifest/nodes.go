@@ -51,11 +51,12 @@ func Lifelines(cluster string, mesh, stores []uint16) *policy.Policy {
 	}
 	nodes := []policy.Peer{{Kind: policy.RemoteNode}}
 	store := ports(policy.TCP, stores...)
-	between := slices.Concat(ports(policy.TCP, mesh...), ports(policy.UDP, mesh...), store, ports(policy.TCP, 6443))
+	between := slices.Concat(ports(policy.TCP, mesh...), ports(policy.UDP, mesh...), store)
+	anyStore := slices.Concat(store, ports(policy.TCP, 2379, 2380)) // A peer's etcd may use these.
 	return &policy.Policy{Ref: policy.Ref{Cluster: cluster, Kind: "Causeway's", Name: "lifelines"}, Tier: policy.Admin, Specs: []policy.Spec{{Nodes: &policy.Reference{Kind: policy.KindNode}, Rules: []policy.Rule{
 		{Name: "rule mesh", Direction: policy.Ingress, Peers: nodes, Ports: between},
 		{Name: "rule mesh", Direction: policy.Egress, Peers: nodes, Ports: between},
-		{Name: "rule etcd", Direction: policy.Egress, Peers: anyPeer, Ports: store},
+		{Name: "rule etcd", Direction: policy.Egress, Peers: anyPeer, Ports: anyStore},
 		{Name: "rule kube-apiserver", Direction: policy.Egress, Peers: []policy.Peer{{Of: APIServer}}, Ports: ports(policy.TCP, 443, 6443)},
 		{Name: "rule DHCP", Direction: policy.Ingress, Peers: anyPeer, Ports: ports(policy.UDP, 68, 546)},
 		{Name: "rule DHCP", Direction: policy.Egress, Peers: anyPeer, Ports: ports(policy.UDP, 67, 547)},

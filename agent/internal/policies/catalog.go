@@ -87,6 +87,7 @@ type catalog struct {
 	// while a policy selects nodes.
 	exemptions     entry
 	wireGuardPorts []uint16
+	clusterPorts   []policy.Port
 
 	mesh   Mesh
 	remote remoteState
@@ -182,7 +183,9 @@ func (c *catalog) resolve(v view, synced bool) {
 	c.exemptions.resolved = nil
 	for key, e := range c.all {
 		if e.selectsNodes && c.exemptions.resolved == nil {
-			c.exemptions.resolved = withPublicPeers(v, c.exemptions.parsed, c.wireGuardPorts).Resolve(v.cluster, find)
+			own := v.ownNodes(find(&policy.Reference{Kind: policy.KindNode}))
+			all := withOwnNodes(withPublicPeers(v, c.exemptions.parsed, c.wireGuardPorts), own, c.clusterPorts)
+			c.exemptions.resolved = all.Resolve(v.cluster, find)
 			if reflect.DeepEqual(exemptions, c.exemptions.resolved) {
 				c.exemptions.resolved = exemptions
 			}

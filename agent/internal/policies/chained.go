@@ -138,22 +138,3 @@ func hasRule(p *policy.Policy, matches func(*policy.Rule) bool) bool {
 	}
 	return false
 }
-
-// allowPrimaryOverlay extends the node firewall's exemptions, so that it does
-// not cut the primary plugin's pod network.
-func allowPrimaryOverlay(exemptions *policy.Policy) {
-	const ipInIP, bgp, typha = 4, 179, 5473
-	ports := []policy.Port{
-		{Protocol: ipInIP}, {Protocol: policy.TCP, First: bgp, Last: bgp},
-		{Protocol: policy.TCP, First: typha, Last: typha},
-	}
-	for _, n := range []uint16{4789, 8472, 6081, 51820, 51821} { // VXLAN, Geneve, WireGuard
-		ports = append(ports, policy.Port{Protocol: policy.UDP, First: n, Last: n})
-	}
-	spec := &exemptions.Specs[0]
-	for _, d := range []policy.Direction{policy.Egress, policy.Ingress} {
-		spec.Rules = append(spec.Rules, policy.Rule{
-			Name: "rule pod network", Direction: d, Peers: []policy.Peer{{Kind: policy.RemoteNode}}, Ports: ports,
-		})
-	}
-}

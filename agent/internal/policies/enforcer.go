@@ -90,9 +90,7 @@ func newEnforcer(
 	e.catalog.exemptions.parsed = manifest.Lifelines(cfg.Node.Cluster, cfg.MeshPorts, cfg.StorePorts)
 	e.catalog.wireGuardPorts = cfg.WireGuardPorts
 	allowTransit(e.catalog.exemptions.parsed, cfg.TransitPort)
-	if cfg.Node.Chained {
-		allowPrimaryOverlay(e.catalog.exemptions.parsed)
-	}
+	e.catalog.clusterPorts = clusterPorts(cfg.Node.Chained)
 	e.compiler.savedPorts = saved.Ports
 	e.changed.catalog = true
 	t := cfg.Tables

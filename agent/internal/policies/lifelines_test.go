@@ -24,6 +24,8 @@ func TestNodeOverTheLimitsKeepsOnlyLifelines(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			onNode(t, func(n *testNode) {
+				n.config.MeshPorts = []uint16{7958}
+				n.restart()
 				fill(n.kernel)
 				n.apply(firewall)
 				n.advance(2 * retryInterval)
@@ -38,7 +40,7 @@ func TestNodeOverTheLimitsKeepsOnlyLifelines(t *testing.T) {
 				if allows(policy.Ingress, identity.World, 22) || allows(policy.Ingress, identity.RemoteNode, 22) {
 					n.Error("SSH is open")
 				}
-				if !allows(policy.Ingress, identity.RemoteNode, 6443) || !allows(policy.Egress, identity.World, 443) {
+				if !allows(policy.Ingress, identity.RemoteNode, 7958) || !allows(policy.Egress, identity.World, 443) {
 					n.Error("the node has lost a lifeline, or a direction that no policy restricts")
 				}
 				if got := fmt.Sprint(n.Problems()); !strings.Contains(got, "only what is always allowed") {

@@ -32,7 +32,8 @@ var closureTexts = map[policy.Closed]string{
 	policy.ClosesOwnNode: "will also deny a pod's own node and its hostNetwork pods; to admit them, " +
 		"name the denied peers without host, kube-apiserver, cluster, cluster-mesh and all",
 	policy.ClosesInterfaces: "is a host firewall, which Causeway will also apply on VPN devices, container bridges " +
-		"and a primary plugin's IP-in-IP or WireGuard tunnel; allow the clients there by CIDR, such as SSH over Tailscale",
+		"and a primary plugin's IP-in-IP or WireGuard tunnel; allow the clients there by CIDR, such as SSH over Tailscale. " +
+		"Peers' nodes will need a rule for 6443, Kubernetes' etcd and a primary plugin's ports",
 }
 
 // policyClosures describes the rules that close traffic which 0.6.0 left open.
