@@ -30,7 +30,7 @@ type Mode struct {
 	Audit bool `json:"audit,omitempty"`
 	// Nodes extends EnforceAlways to nodes, as Cilium's host firewall does.
 	Nodes bool `json:"nodes,omitempty"`
-	// BetweenClusters means that all other traffic is left to Cilium.
+	// BetweenClusters means that all other traffic is left to the primary CNI plugin.
 	BetweenClusters bool `json:"betweenClusters,omitempty"`
 	// NoHostFirewall and NoClusterPolicies are set if that Cilium is known to ignore
 	// node selectors and ClusterNetworkPolicies.
@@ -38,12 +38,18 @@ type Mode struct {
 	NoClusterPolicies bool `json:"-"`
 	// Source names the ConfigMap of the Cilium whose mode this is.
 	Source string `json:"source,omitempty"`
+	// Plugin describes another CNI plugin whose isolation of pods cannot be read. The mode
+	// is then EnforceAlways, but only for the traffic that this plugin does not see.
+	Plugin string `json:"plugin,omitempty"`
 	// Problem is why Cilium's mode is unknown. The mode is then EnforceAlways.
 	Problem string `json:"problem,omitempty"`
 }
 
 // KindMode is the kind of the built-in policy of [Mode.Isolation].
 const KindMode = "PolicyMode"
+
+// besidePlugin is that policy's name if [Mode.Plugin] is set.
+const besidePlugin = "always-between-clusters"
 
 // UIPolicy names the NetworkPolicy of the shared UI. It is part of the UI's access
 // control, so it is enforced in every mode.
@@ -72,6 +78,9 @@ func (m Mode) Isolation(cluster string) *Policy {
 	p := &Policy{
 		Ref: Ref{Cluster: cluster, Kind: KindMode, Name: string(EnforceAlways)}, Tier: Baseline, Audit: m.Audit,
 		Specs: []Spec{{Isolates: both}},
+	}
+	if m.Plugin != "" {
+		p.Ref.Name = besidePlugin
 	}
 	if m.Nodes {
 		p.Specs = append(p.Specs, Spec{Nodes: &Reference{Kind: KindNode}, Isolates: both})
@@ -106,6 +115,8 @@ func (m Mode) Describe() string {
 		text += ", because Cilium's is unknown"
 	case m.Source != "":
 		text += ", following Cilium (" + m.Source + ")"
+	case m.Plugin != "":
+		text += ", beside " + m.Plugin
 	case m.IsDefault():
 		return ""
 	}

@@ -13,6 +13,11 @@ import (
 // KIND.GROUP, because those plugins reuse the names of Kubernetes' kinds.
 func (r Ref) OfPlugin() bool { return strings.Contains(r.Kind, ".") }
 
+// standsForPlugin reports whether r is such a policy, or the mode that replaces unreadable ones.
+func (r Ref) standsForPlugin() bool {
+	return r.OfPlugin() || (r.Kind == KindMode && r.Name == besidePlugin)
+}
+
 // The predecessors of ClusterNetworkPolicy. They count as a plugin's kinds, but have their rules.
 const (
 	KindAdmin         = "AdminNetworkPolicy.policy.networking.k8s.io"
@@ -29,7 +34,7 @@ func (p *Policy) ReadByPlugins() bool {
 		return slices.ContainsFunc(s.Rules, func(r Rule) bool { return r.Action == Deny })
 	}
 	onlyAllows := p.Ref.Kind == KindClusterNetworkPolicy && !slices.ContainsFunc(p.Specs, denies)
-	return !p.Guest && (p.Ref.Kind == KindNetworkPolicy || onlyAllows || p.Ref.OfPlugin())
+	return !p.Guest && (p.Ref.Kind == KindNetworkPolicy || onlyAllows || p.Ref.standsForPlugin())
 }
 
 // Governs reports whether the policy isolates a subject, or has a rule for it, in a direction.
@@ -46,7 +51,7 @@ func (p *Policy) Governs(subject *End, d Direction) bool {
 func narrowPluginIsolation(
 	about []*Policy, subject *End, d Direction, rules []Cited, isolating []*Policy,
 ) ([]Cited, []*Policy) {
-	ofPlugin := func(p *Policy) bool { return p.Ref.OfPlugin() }
+	ofPlugin := func(p *Policy) bool { return p.Ref.standsForPlugin() }
 	onlyCauseway := func(p *Policy) bool { return !p.ReadByPlugins() && p.Governs(subject, d) }
 	first := slices.IndexFunc(isolating, ofPlugin)
 	if first < 0 || !slices.ContainsFunc(about, onlyCauseway) {

@@ -42,10 +42,6 @@ func TestAdapt(t *testing.T) {
 			objects: objects{"nodes": kubetest.ThreeNodes("", false), "daemonsets": kubetest.DaemonSets("aws-node", "args: [--enable-network-policy=true]")},
 			want:    "true [] 0 [] 0 []", warnings: 1,
 		},
-		"EKS in strict mode": {
-			objects: objects{"nodes": kubetest.ThreeNodes("", false), "daemonsets": kubetest.DaemonSets("aws-node", "env: [{name: NETWORK_POLICY_ENFORCING_MODE, value: strict}]")},
-			want:    "true [] 0 [] 0 []", findings: []string{"policy mode always"}, warnings: 2,
-		},
 		"EKS with aws-node turned off": {
 			objects: objects{"nodes": kubetest.ThreeNodes("", true), "kubeadm-config": kubeadm, "daemonsets": "[{metadata: {name: aws-node}, status: {observedGeneration: 2}}]"},
 			want:    "false [10.244.0.0/16] 0 [] 0 []",

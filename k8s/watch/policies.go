@@ -29,6 +29,7 @@ type Policies struct {
 	// always has the kinds that are not watched on demand.
 	always []*policyKind
 	cilium *ciliumWatch // nil unless its mode is followed
+	plugin *pluginWatch // likewise
 
 	mu sync.Mutex
 	// known holds the state that Tell needs for each policy.
@@ -89,6 +90,9 @@ func (p *Policies) run(ctx context.Context, tasks *errgroup.Group) {
 	}
 	if p.cilium != nil {
 		p.cilium.run(ctx, tasks, p.s)
+	}
+	if p.plugin != nil {
+		p.plugin.run(ctx, tasks, p.s)
 	}
 }
 

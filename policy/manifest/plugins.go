@@ -33,6 +33,7 @@ var PluginTypes = []PluginType{
 	{pluginType("NetworkPolicy", "networkpolicies.projectcalico.org", "v3", true), true, calicoSubjects},
 	{pluginType("ClusterNetworkPolicy", "clusternetworkpolicies.networking.k8s.aws", "v1alpha1", false), false, eksClusterSubjects},
 	{pluginType("ApplicationNetworkPolicy", "applicationnetworkpolicies.networking.k8s.aws", "v1alpha1", true), false, eksSubjects},
+	{pluginType("FQDNNetworkPolicy", "fqdnnetworkpolicies.networking.gke.io", "v1alpha1", true), false, gkeSubjects},
 	{pluginType("AdminNetworkPolicy", "adminnetworkpolicies.policy.networking.k8s.io", "v1alpha1", false), false, nil},
 	{pluginType("BaselineAdminNetworkPolicy", "baselineadminnetworkpolicies.policy.networking.k8s.io", "v1alpha1", false), false, nil},
 }
@@ -100,6 +101,13 @@ func awsSubjects(text json.RawMessage) []policy.Spec {
 		return allPods()
 	}
 	return []policy.Spec{{Subject: new(reader).selector("", spec.PodSelector), Isolates: bothDirections}}
+}
+
+// gkeSubjects reads an FQDNNetworkPolicy, which isolates its pods for egress.
+func gkeSubjects(text json.RawMessage) []policy.Spec {
+	specs := awsSubjects(text) // Both have a podSelector.
+	specs[0].Isolates = [2]bool{policy.Egress: true}
+	return specs
 }
 
 // eksRules is the part that the kinds of the AWS network policy agent share.

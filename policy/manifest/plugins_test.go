@@ -105,6 +105,7 @@ func TestSubjectsOfPlugins(t *testing.T) {
 		{aws, "shop", `{` + web + `}`, "web<>"},
 		{aws, "shop", `{serviceAccountSelector: {matchLabels: {role: x}}}`, "web<> db<>"},
 		{eks, "shop", `{` + web + `, policyTypes: [Egress]}`, "web>"},
+		{"FQDNNetworkPolicy.networking.gke.io", "shop", `{` + web + `, egress: [{}]}`, "web>"},
 		{eks, "shop", `{podSelector: {}, egress: [{}]}`, "web<> db<>"},
 		{eksGlobal, "", `{subject: {namespaces: {matchLabels: {team: b}}}, ingress: [{}]}`, "job<"},
 		{eksGlobal, "", `{subject: {pods: {namespaceSelector: {}, ` + web + `}}, egress: [{}]}`, "web>"},

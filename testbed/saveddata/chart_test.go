@@ -125,6 +125,7 @@ var intendedChanges = []struct{ why, old, now string }{
 - {apiGroups: [projectcalico.org], resources: [networkpolicies], verbs: [list, watch]}
 - {apiGroups: [networking.k8s.aws], resources: [clusternetworkpolicies], verbs: [list, watch]}
 - {apiGroups: [networking.k8s.aws], resources: [applicationnetworkpolicies], verbs: [list, watch]}
+- {apiGroups: [networking.gke.io], resources: [fqdnnetworkpolicies], verbs: [list, watch]}
 - {apiGroups: [policy.networking.k8s.io], resources: [adminnetworkpolicies], verbs: [list, watch]}
 - {apiGroups: [policy.networking.k8s.io], resources: [baselineadminnetworkpolicies], verbs: [list, watch]}
 - apiGroups: [apiextensions.k8s.io]
@@ -138,6 +139,7 @@ var intendedChanges = []struct{ why, old, now string }{
   - networkpolicies.projectcalico.org
   - clusternetworkpolicies.networking.k8s.aws
   - applicationnetworkpolicies.networking.k8s.aws
+  - fqdnnetworkpolicies.networking.gke.io
   - adminnetworkpolicies.policy.networking.k8s.io
   - baselineadminnetworkpolicies.policy.networking.k8s.io
   resources: [customresourcedefinitions]

@@ -38,8 +38,8 @@ type enforcer struct {
 	publish     func(*snapshot)
 	plan        atomic.Pointer[plan]
 	started     time.Time
-	// ciliumMode is nil unless Cilium's mode is followed.
-	ciliumMode func() (policy.Mode, bool)
+	// pluginMode is nil unless the primary CNI plugin decides the mode.
+	pluginMode func() (policy.Mode, bool)
 
 	saved    *savedState
 	catalog  catalog
@@ -126,8 +126,12 @@ func newEnforcer(
 			c.pods = c.pods || cfg.Node.Chained
 		}),
 	)
-	if cfg.Cilium && cfg.Kubernetes != nil && cfg.Mode.Enforcement == "" {
-		e.ciliumMode = cfg.Kubernetes.FollowCilium(e.follow.Again)
+	switch {
+	case cfg.Kubernetes == nil || cfg.Mode.Enforcement != "":
+	case cfg.Cilium:
+		e.pluginMode = cfg.Kubernetes.FollowCilium(e.follow.Again)
+	case cfg.Node.Chained:
+		e.pluginMode = cfg.Kubernetes.FollowPlugin(e.follow.Again)
 	}
 	return e
 }
@@ -229,7 +233,7 @@ func (e *enforcer) step(read statedb.ReadTxn) (time.Time, error) {
 			e.state.primary = findPrimary(v, e.cfg.Node.Chained, e.kernel.maps)
 		}
 		e.state.mode = e.catalog.mode
-		e.state.mode.BetweenClusters = e.state.primary == ciliumPrimary
+		e.state.mode.BetweenClusters = e.state.primary == ciliumPrimary || e.state.mode.Plugin != ""
 		e.markOptional()
 		e.syncAuthentication(v) // first, so that no rule waits for its tunnel
 		e.kernel.apply(v, e.desiredSubjects(v))

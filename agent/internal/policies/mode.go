@@ -9,11 +9,11 @@ import (
 )
 
 // syncMode passes a change of the mode to the catalog. It reports false until
-// Cilium's mode has been read for the first time.
+// the primary CNI plugin's mode has been read for the first time.
 func (e *enforcer) syncMode() (known bool) {
 	mode := e.cfg.Mode
-	if e.ciliumMode != nil {
-		mode, known = e.ciliumMode()
+	if e.pluginMode != nil {
+		mode, known = e.pluginMode()
 		if !known {
 			return e.state.entries != nil
 		}

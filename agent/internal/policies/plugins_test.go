@@ -71,3 +71,25 @@ func TestNetworkPolicyAdmitsPeersUnderAPluginPolicy(t *testing.T) {
 		n.want(client, friend, true)
 	})
 }
+
+func TestUnreadablePluginIsolatesOnlyTowardPeers(t *testing.T) {
+	onNode(t, func(n *testNode) {
+		n.config.Node.Chained = true
+		n.config.Mode = policy.Mode{Enforcement: policy.EnforceAlways, Plugin: "Calico with its own etcd"}
+		n.restart()
+		client := n.pod("east", "client", "10.1.1.2")
+		local := n.pod("east", "local", "10.1.1.3")
+		friend := n.pod("west", "friend", "10.2.1.2")
+
+		n.want(client, friend, false)
+		if scope := n.kernel.subjects[client.IfIndex].Scope; scope.Enforced != [2]bool{} {
+			n.Errorf("the traffic that the plugin sees is judged too: %+v", scope)
+		}
+		n.explains("client", "local", true)
+
+		n.apply(cnp("client", "enableDefaultDeny: {egress: false}, "+
+			"egress: [{toEndpoints: [{matchLabels: {app: friend, "+policy.ClusterLabel+": west}}]}]"))
+		n.want(client, friend, true)
+		n.want(client, local, true)
+	})
+}

@@ -178,6 +178,13 @@
   - list
   - watch
 - apiGroups:
+  - networking.gke.io
+  resources:
+  - fqdnnetworkpolicies
+  verbs:
+  - list
+  - watch
+- apiGroups:
   - policy.networking.k8s.io
   resources:
   - adminnetworkpolicies
@@ -203,6 +210,7 @@
   - networkpolicies.projectcalico.org
   - clusternetworkpolicies.networking.k8s.aws
   - applicationnetworkpolicies.networking.k8s.aws
+  - fqdnnetworkpolicies.networking.gke.io
   - adminnetworkpolicies.policy.networking.k8s.io
   - baselineadminnetworkpolicies.policy.networking.k8s.io
   resources:

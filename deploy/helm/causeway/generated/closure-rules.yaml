@@ -101,6 +101,12 @@
   verbs:
   - list
 - apiGroups:
+  - networking.gke.io
+  resources:
+  - fqdnnetworkpolicies
+  verbs:
+  - list
+- apiGroups:
   - policy.networking.k8s.io
   resources:
   - adminnetworkpolicies

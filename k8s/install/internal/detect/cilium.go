@@ -110,7 +110,7 @@ func (det Detector) CiliumMesh(ctx context.Context, a *CiliumAgents) (string, er
 func (a *CiliumAgents) warnings(cluster string) []string {
 	warnings := []string{fmt.Sprintf("traffic between clusters bypasses %s, its policies and its Hubble: "+
 		"Causeway enforces NetworkPolicy, "+
-		"CiliumNetworkPolicy and CiliumClusterwideNetworkPolicy for that traffic, but no other kind", a)}
+		"CiliumNetworkPolicy and CiliumClusterwideNetworkPolicy for that traffic", a)}
 	if a.Name == gkeCiliumName {
 		warnings = append(warnings,
 			"Google does not support third-party eBPF programs, such as Causeway's, on nodes with GKE Dataplane V2")

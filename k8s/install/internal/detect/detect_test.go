@@ -130,9 +130,6 @@ func TestPolicyModeIsReported(t *testing.T) {
 		"weaker":     {always, "default", "but Cilium's is always", nil},
 		"stricter":   {"", "always", "between clusters is denied", nil},
 		"unreadable": {always, "", "unreadable", map[string]string{"cilium-config": kubetest.Forbidden}},
-		"per node": {"", "", "CiliumNodeConfig", map[string]string{
-			"ciliumnodeconfigs": "[{metadata: {name: edge}, spec: {defaults: {" + always + "}}}]",
-		}},
 	} {
 		det := detectorOf(t, kubetest.WithCilium("cilium", "v1.20.2", c.config, c.more))
 		o := options.Options{Mode: options.ModeChained, Policy: settings.Policy{Mode: policy.Enforcement(c.option)}}
@@ -141,6 +138,39 @@ func TestPolicyModeIsReported(t *testing.T) {
 		if err != nil || !strings.Contains(fmt.Sprint(f.Warnings), c.warning) || (c.warning == "" && f.Warnings != nil) {
 			t.Errorf("%s: %q, %v", name, f, err)
 		}
+	}
+}
+
+func TestStricterCiliumNodeConfigNeedsAMode(t *testing.T) {
+	for _, c := range []struct {
+		config, node string
+		option       policy.Enforcement
+		rejected     bool
+	}{
+		{"", "enable-policy: always", "", true},
+		{"", "enable-policy: always", policy.EnforceAlways, false},
+		{"", "enable-policy: never", "", false},
+		{"policy-audit-mode: 'true'", "policy-audit-mode: 'false'", "", true},
+		{"policy-audit-mode: 'true'", "debug: 'true'", "", false},
+	} {
+		det := detectorOf(t, kubetest.WithCilium("cilium", "v1.20.2", c.config, map[string]string{
+			"ciliumnodeconfigs": "[{metadata: {name: edge}, spec: {defaults: {" + c.node + "}}}]",
+		}))
+		o := options.Options{Mode: options.ModeChained, Policy: settings.Policy{Mode: c.option}}
+		if err := det.DescribePolicyMode(t.Context(), o, new(Findings)); (err != nil) != c.rejected {
+			t.Errorf("%+v: %v", c, err)
+		}
+	}
+}
+
+func TestModeBesideAStrictPluginIsReported(t *testing.T) {
+	det := detectorOf(t, map[string]string{"daemonsets": `[{metadata: {name: aws-node, labels: {k8s-app: aws-node}},
+		spec: {template: {spec: {hostNetwork: true, containers: [{env: [{name: NETWORK_POLICY_ENFORCING_MODE, value: strict}]}]}}}}]`})
+
+	var f Findings
+	err := det.DescribePolicyMode(t.Context(), options.Options{Mode: options.ModeChained}, &f)
+	if err != nil || len(f.Warnings) != 1 || !strings.Contains(f.Warnings[0], "between clusters is denied") {
+		t.Errorf("%q, %v", f, err)
 	}
 }
 

@@ -1,13 +1,19 @@
 package detect
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"strconv"
+	"strings"
 
+	appsv1 "k8s.io/api/apps/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
 	"causeway/internal/cilium"
 	"causeway/internal/helmvalues"
+	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/options"
 	"causeway/k8s/watch"
 	"causeway/policy"
@@ -38,6 +44,10 @@ func (det Detector) DescribePolicyMode(ctx context.Context, o options.Options, f
 	}
 	warn := func(format string, args ...any) { f.Warnings = append(f.Warnings, fmt.Sprintf(format, args...)) }
 	m := PolicyModeOf(&o, beside)
+	if o.Mode == options.ModeChained && beside == nil && o.Policy.Mode == "" {
+		m = det.besideOtherPlugin(ctx, m)
+	}
+
 	switch {
 	case beside != nil && beside.Config == nil && o.Policy.Mode == "":
 		warn("the ConfigMap %s/%s is missing or unreadable. If agents cannot read it either, "+
@@ -50,7 +60,7 @@ func (det Detector) DescribePolicyMode(ctx context.Context, o options.Options, f
 	case beside != nil && o.Policy.Mode == "":
 		f.Note("policy mode %s", m.Describe())
 	}
-	if m.Closed() && (beside == nil || o.UI.Enabled || o.ClustersetDNS.Enabled) {
+	if m.Closed() && m.Plugin == "" && (beside == nil || o.UI.Enabled || o.ClustersetDNS.Enabled) {
 		warn("cluster DNS, and Causeway's UI and clusterset.local server, need policies too: " +
 			"see docs/use/default-deny.md#policy-modes")
 	}
@@ -61,12 +71,38 @@ func (det Detector) DescribePolicyMode(ctx context.Context, o options.Options, f
 		warn("the policy mode is %s between clusters, but Cilium's is %s: to follow Cilium, unset %s and %s",
 			m, theirs, helmvalues.Name("policy-mode"), helmvalues.Setting("policy-audit", true))
 	}
+	if o.Policy.Mode != "" {
+		return nil
+	}
+	return det.checkNodeConfigs(ctx, beside.policyMode())
+}
+
+// besideOtherPlugin returns the mode that agents will choose. They read the plugin's pods
+// themselves, so an error only costs the message.
+func (det Detector) besideOtherPlugin(ctx context.Context, m policy.Mode) policy.Mode {
+	daemons, _ := kube.List[appsv1.DaemonSet](ctx, det.api, metav1.NamespaceAll, metav1.ListOptions{LabelSelector: watch.PluginPods})
+	for _, d := range daemons {
+		if plugin := watch.IsolatingPlugin(&d.Spec.Template.Spec); plugin != "" {
+			return policy.Mode{Enforcement: policy.EnforceAlways, Audit: m.Audit, BetweenClusters: true, Plugin: plugin}
+		}
+	}
+	return m
+}
+
+// checkNodeConfigs rejects a CiliumNodeConfig that is stricter than the mode which agents follow.
+func (det Detector) checkNodeConfigs(ctx context.Context, followed policy.Mode) error {
+	strictness := map[policy.Enforcement]int{policy.EnforceNever: -1, policy.EnforceAlways: 1}
+
 	overrides, err := det.api.ListOptional(ctx, "cilium.io/v2", "CiliumNodeConfig", 0)
 	for _, c := range overrides {
 		set, _, _ := unstructured.NestedStringMap(c.Object, "spec", "defaults")
-		if o.Policy.Mode == "" && set[cilium.PolicyKey]+set[cilium.AuditKey] != "" {
-			warn("CiliumNodeConfig %s/%s sets the policy mode of some nodes, which Causeway does not follow: "+
-				"set %s to the strictest one", c.GetNamespace(), c.GetName(), helmvalues.Name("policy-mode"))
+		own := cmp.Or(policy.Enforcement(strings.ToLower(set[cilium.PolicyKey])), followed.Enforcement)
+		audits, unset := strconv.ParseBool(set[cilium.AuditKey])
+		endsAudit := followed.Audit && unset == nil && !audits
+		if strictness[own] > strictness[followed.Enforcement] || endsAudit {
+			return fmt.Errorf("CiliumNodeConfig %s/%s gives some nodes a stricter policy mode, which peers' traffic "+
+				"would bypass: set %s to the mode for the traffic between clusters",
+				c.GetNamespace(), c.GetName(), helmvalues.Name("policy-mode"))
 		}
 	}
 	return err

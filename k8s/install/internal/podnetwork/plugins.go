@@ -96,13 +96,9 @@ func (s Survey) CalicoBPF() string {
 // between clusters, which Causeway takes off the pod's veth before they do.
 func BypassWarnings(s Survey) (warnings []string) {
 	const instead = ": restrict it with Kubernetes NetworkPolicies, which Causeway enforces"
-	if aws := s.Daemon("aws-node"); aws != nil {
+	if s.Daemon("aws-node") != nil {
 		warnings = append(warnings,
 			"VPC security groups and network ACLs see traffic between clusters only as a tunnel between nodes"+instead)
-		if Setting(aws, "NETWORK_POLICY_ENFORCING_MODE") == "strict" {
-			warnings = append(warnings, "the strict mode of the AWS network policy agent does not apply between clusters: "+
-				"use the policy mode always, which also isolates the pods that no policy selects")
-		}
 	}
 	return warnings
 }

@@ -78,7 +78,7 @@ var classes = sync.OnceValue(func() map[reflect.Type]class {
 		of[api.Policy](): {
 			"Ref Audit Ignored Offered BetweenClusters Pending Refused", "Version Warning Shared NeedsKeys KeyProblem AwaitsKey",
 		},
-		of[policy.Mode]():      {"Enforcement Audit Nodes BetweenClusters NoHostFirewall NoClusterPolicies", "Source Problem"},
+		of[policy.Mode]():      {"Enforcement Audit Nodes BetweenClusters NoHostFirewall NoClusterPolicies Plugin", "Source Problem"},
 		of[policy.Ref]():       {"Cluster Kind Namespace Name", ""},
 		of[api.PolicyRules]():  {"Ref Audit Ignored Offered Refused Specs", ""},
 		of[api.PolicySpec]():   {"Subject DefaultDeny Rules", ""},
