@@ -13,6 +13,9 @@ import (
 // message would not suffice: memberlist piggybacks broadcasts on replies to anyone
 // who has the gossip keys, and third clusters relay them. The cluster's peers seal
 // their entries too, because the scoped peer has their gossip keys as well.
+//
+// A cluster with several peers announces the same. Those need not be connected with
+// each other, but they share the keys, and would get each other's entries through it.
 
 // privacy decides who can read this node's entries.
 type privacy struct {
@@ -24,7 +27,7 @@ type privacy struct {
 
 	// exports has each peer's export scope.
 	exports map[string]scope.Namespaces
-	// scoped has the clusters, including this one, that announce an export scope.
+	// scoped has the clusters, including this one, that announce facts.Scoped.
 	scoped map[string]bool
 	// sealsAll is true if no entry of this node is sent unsealed.
 	sealsAll bool
@@ -52,7 +55,7 @@ func (g *Gossip) SetScopes(exports map[string]scope.Namespaces) {
 	now := time.Now()
 	p.stale = !maps.Equal(p.exports, exports)
 	p.exports = maps.Clone(exports)
-	g.facts.own.Scoped = false
+	g.facts.own.Scoped = len(exports) > 1
 	for _, export := range exports {
 		g.facts.own.Scoped = g.facts.own.Scoped || !export.All()
 	}

@@ -258,3 +258,22 @@ func TestEntriesArriveWhileSealSecretsChange(t *testing.T) {
 		}
 	})
 }
+
+// Only east is connected with both of the others, but all three have the gossip keys.
+func TestEntriesAreHiddenFromAPeersPeers(t *testing.T) {
+	inFakeTime(t, func(t *testing.T) {
+		m := meshWithSecrets(t)
+		for _, n := range m.nodes {
+			if n.row.Cluster != "east" {
+				n.SetScopes(map[string]scope.Namespaces{"east": {}})
+				n.SetPeers([]string{"east"})
+			}
+		}
+		time.Sleep(3 * time.Second) // every node has east's facts
+
+		key := m.nodes["north/n1"].publishSlice("secret")
+		m.awaitEntry("east/n2", key)
+		m.awaitEntry("west/n1", m.nodes["east/n2"].publishSlice("web"))
+		m.wantHidden("west/n1", "secret", key)
+	})
+}

@@ -47,8 +47,8 @@ type facts struct {
 	Zone string `cbor:"20,keyasint,omitempty"`
 	// Readiness says which load balancer addresses the node can serve.
 	Readiness *Readiness `cbor:"13,keyasint,omitempty"`
-	// Scoped is true if the node's cluster limits its exports to a peer; see
-	// privacy.go.
+	// Scoped is true if the node's cluster limits its exports to a peer, or has
+	// several peers; see privacy.go.
 	Scoped bool `cbor:"40,keyasint,omitempty"`
 	// HPKE is always announcesHPKE. The number 41 is reserved.
 	HPKE bool `cbor:"42,keyasint,omitempty"`
