@@ -138,3 +138,10 @@ func hasRule(p *policy.Policy, matches func(*policy.Rule) bool) bool {
 	}
 	return false
 }
+
+// mustRejectSpoofing reports whether this node needs the policy programs even if no policy
+// selects its pods. They drop packets from other pods' IPs, by which other nodes' rules
+// identify the sender. Calico and Cilium check the source themselves, and let users exempt pods.
+func (e *enforcer) mustRejectSpoofing() bool {
+	return e.state.primary == otherPrimary && e.enforcesInCluster()
+}

@@ -28,3 +28,21 @@ func TestPolicyThatCiliumIgnoresSaysSo(t *testing.T) {
 		}
 	}
 }
+
+func TestPolicyForAnotherNodesPodsLoadsTheSourceCheck(t *testing.T) {
+	onNode(t, func(n *testNode) {
+		n.config.Node.Chained = true
+		n.restart()
+		n.pod("east", "client", "10.1.1.2")
+
+		n.apply(knp("elsewhere", "ingress: []"))
+		if n.kernel.loaded {
+			n.Error("the programs are loaded for a policy that the plugin enforces")
+		}
+
+		n.apply(cnp("elsewhere", "ingress: [{fromEndpoints: [{matchLabels: {app: friend}}]}]"))
+		if !n.kernel.loaded {
+			n.Error("the client can send from the IP of friend")
+		}
+	})
+}

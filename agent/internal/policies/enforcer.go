@@ -236,7 +236,7 @@ func (e *enforcer) step(read statedb.ReadTxn) (time.Time, error) {
 		e.state.mode.BetweenClusters = e.state.primary == ciliumPrimary || e.state.mode.Plugin != ""
 		e.markOptional()
 		e.syncAuthentication(v) // first, so that no rule waits for its tunnel
-		e.kernel.apply(v, e.desiredSubjects(v))
+		e.kernel.apply(v, e.desiredSubjects(v), e.mustRejectSpoofing())
 		e.needKeys(v)
 		e.state.history = e.state.history.with(e.state.policies, began, time.Now())
 		e.retryAt = time.Now().Add(retryInterval)

@@ -76,8 +76,8 @@ func newKernelSync(cfg Config, m KernelMaps) kernelSync {
 }
 
 // apply installs the pods' sets. A pod whose set does not fit in the maps has
-// all of its traffic denied.
-func (k *kernelSync) apply(v view, pods []desiredSubject) {
+// all of its traffic denied. With load, it loads the programs even without a set.
+func (k *kernelSync) apply(v view, pods []desiredSubject, load bool) {
 	if k.problems[""] != "" {
 		k.index = nil
 	}
@@ -92,10 +92,13 @@ func (k *kernelSync) apply(v view, pods []desiredSubject) {
 		}
 	}
 	tunneled := slices.ContainsFunc(pods, func(p desiredSubject) bool { return p.scope.Tunneled })
-	if len(sets) == 0 && !tunneled && !k.maps.Loaded() {
+	if len(sets) == 0 && !tunneled && !load && !k.maps.Loaded() {
 		return
 	}
 	if err := k.maps.Open(); err != nil {
+		if load {
+			k.problems[""] = "pods can send from other pods' IPs: " + err.Error()
+		}
 		for _, p := range pods {
 			if p.enforced != nil {
 				k.markUnenforced(p, err)

@@ -16,12 +16,17 @@ func (e *enforcer) markOptional() {
 	if e.cfg.OptionalMarker == "" {
 		return
 	}
-	needed := slices.ContainsFunc(policy.Enforced(e.state.policies), func(p *policy.Policy) bool {
-		return p != e.catalog.exemptions.resolved && !e.state.primary.handles(p)
-	})
+	needed := e.enforcesInCluster()
 	if err := setMarker(e.cfg.OptionalMarker, e.cfg.NoTransit && !needed && !e.cfg.Node.EncryptsPods); err != nil {
 		e.cfg.Log.Error("failed to record whether pods may start without the agent", "error", err)
 	}
+}
+
+// enforcesInCluster reports whether any enforced policy is not left to the primary CNI plugin.
+func (e *enforcer) enforcesInCluster() bool {
+	return slices.ContainsFunc(policy.Enforced(e.state.policies), func(p *policy.Policy) bool {
+		return p != e.catalog.exemptions.resolved && !e.state.primary.handles(p)
+	})
 }
 
 func setMarker(path string, present bool) error {
