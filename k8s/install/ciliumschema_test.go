@@ -24,7 +24,7 @@ import (
 // everyCiliumField has the fields of Cilium 1.20, and those that it has dropped.
 // Keys of one letter are free-form.
 const everyCiliumField = `{
-  endpointSelector: {matchLabels: {a: b, c: null}, matchExpressions: [{key: a, operator: In, values: [b]}]}, nodeSelector: {},
+  endpointSelector: {matchLabels: {a: b, c: null}, matchExpressions: [{key: a, operator: In, values: [b]}]},
   description: a, labels: [{a: b}], log: {a: b}, enableDefaultDeny: {ingress: true, egress: false},
   ingress: [{}, {fromEndpoints: [{}, {matchLabels: {a: b}}], fromNodes: [{}], fromEntities: [world], fromCIDR: [10.0.0.0/8],
     fromCIDRSet: [{cidr: 10.0.0.0/8, except: [], cidrGroupRef: a, cidrGroupSelector: {}}], fromGroups: [{a: {b: c}}], fromRequires: [{}],
@@ -79,6 +79,8 @@ func TestCiliumCRDsRejectTyposWithoutPruning(t *testing.T) {
 	for _, c := range [][2]string{
 		{cnp, "spec: " + everyCiliumField},
 		{"CiliumClusterwideNetworkPolicy", "specs: [" + everyCiliumField + "]"},
+		{"CiliumClusterwideNetworkPolicy", `spec: {nodeSelector: {matchLabels: {a: b, c: null},
+			matchExpressions: [{key: a, operator: In, values: [b]}, {key: a, operator: Exists}]}, ingress: [{}]}`},
 		{"CiliumCIDRGroup", "spec: {externalCIDRs: [10.0.0.0/8, 192.0.2.1, '2001:db8::/32']}"},
 		{"CiliumLocalRedirectPolicy", `spec: {skipRedirectFromBackend: true, description: "",
 			redirectFrontend: {serviceMatcher: {serviceName: a, namespace: b, toPorts: [{port: "53", protocol: UDP, name: c}]}},
@@ -98,6 +100,17 @@ func TestCiliumCRDsRejectTyposWithoutPruning(t *testing.T) {
 					t.Errorf("%s with %sx: got %v, want it rejected", kind, word, err)
 				}
 			}
+		}
+	}
+
+	// Agents would enforce these on no node.
+	for _, selector := range []string{
+		"{}, endpointSelector: {}", "{matchLabels: {a: true}}", "{matchExpressions: [{key: a, operator: In}]}",
+		"{matchExpressions: [{key: a, operator: Exists, values: [b]}]}", "{matchExpressions: [{key: '', operator: Exists}]}",
+	} {
+		_, err := create("CiliumClusterwideNetworkPolicy", "open", "spec: {ingress: [{}], nodeSelector: "+selector+"}", metav1.DryRunAll)
+		if !apierrors.IsInvalid(err) {
+			t.Errorf("nodeSelector: %s: got %v, want it rejected", selector, err)
 		}
 	}
 

@@ -80,7 +80,7 @@ func ciliumSpecSchema(maxRules int) openAPI {
 	subject := closedByCEL(selectorFields())
 	boolean := openAPI{"type": "boolean"}
 	spec := closedByCEL(properties{
-		"endpointSelector": subject, "nodeSelector": subject,
+		"endpointSelector": subject, "nodeSelector": nodeSelectorSchema(),
 		"ingress": boundedList(ciliumRuleSchema("from", allowPortsSchema()), maxRules),
 		"ingressDeny": boundedList(ciliumRuleSchema("from", closedObject(properties{"ports": portsSchema()})),
 			maxRules),
@@ -90,8 +90,27 @@ func ciliumSpecSchema(maxRules int) openAPI {
 		"enableDefaultDeny": closedByCEL(properties{"ingress": boolean, "egress": boolean}),
 		"description":       stringSchema, "labels": listOf(opaqueSchema), "log": opaqueSchema,
 	})
-	spec["anyOf"] = []openAPI{{"required": []string{"endpointSelector"}}, {"required": []string{"nodeSelector"}}}
+	spec["oneOf"] = []openAPI{{"required": []string{"endpointSelector"}}, {"required": []string{"nodeSelector"}}}
 	return spec
+}
+
+// nodeSelectorSchema accepts only what agents can read. Unlike a selector of pods, an invalid
+// one cannot fail closed, because that would lock the administrator out of all nodes.
+func nodeSelectorSchema() openAPI {
+	requirement := closedObject(properties{
+		"key": {"type": "string", "minLength": 1}, "operator": stringSchema, "values": listOf(stringSchema),
+	}, "key", "operator")
+	requirement["oneOf"] = []openAPI{
+		{"required": []string{"values"}, "properties": properties{
+			"operator": {"enum": []string{"In", "NotIn"}}, "values": {"minItems": 1},
+		}},
+		{"properties": properties{"operator": {"enum": []string{"Exists", "DoesNotExist"}}, "values": {"maxItems": 0}}},
+	}
+
+	return closedByCEL(properties{
+		"matchLabels":      {"type": "object", "additionalProperties": openAPI{"type": "string", "nullable": true}},
+		"matchExpressions": listOf(requirement),
+	})
 }
 
 func selectorFields() properties {
