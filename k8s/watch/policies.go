@@ -30,6 +30,8 @@ type Policies struct {
 	always []*policyKind
 	cilium *ciliumWatch // nil unless its mode is followed
 	plugin *pluginWatch // likewise
+	// chained is true if another CNI plugin provides the pod network.
+	chained bool
 
 	mu sync.Mutex
 	// known holds the state that Tell needs for each policy.
@@ -69,6 +71,7 @@ func (s *Source) Policies() (*Policies, error) {
 
 // WatchPlugins adds the policy kinds of other CNI plugins. Call it before Run.
 func (p *Policies) WatchPlugins() {
+	p.chained = true
 	for _, t := range manifest.PluginTypes {
 		if !t.Translated() { // Those are watched in every mode.
 			p.watchAlways(t.Type).plugin = &t

@@ -139,6 +139,9 @@ func (k *policyKind) document(o *unstructured.Unstructured) (d policy.Document, 
 	switch k.Kind {
 	case policy.KindNode:
 		d.Labels, d.Addresses = o.GetLabels(), allAddresses(o)
+		if k.p.chained {
+			d.Addresses = append(d.Addresses, calicoTunnelAddresses(o)...)
+		}
 	case policy.KindService:
 		d.Labels = o.GetLabels()
 		d.Selector, _, err = unstructured.NestedStringMap(o.Object, "spec", "selector")
@@ -158,6 +161,20 @@ func allAddresses(node *unstructured.Unstructured) (all []netip.Prefix) {
 		fields, _ := item.(map[string]any)
 		text, _ := fields["address"].(string)
 		if a, err := netip.ParseAddr(text); err == nil {
+			all = append(all, netip.PrefixFrom(a, a.BitLen()))
+		}
+	}
+	return all
+}
+
+// calicoTunnelAddresses returns the source IPs of a node's own connections to other nodes' pods.
+func calicoTunnelAddresses(node *unstructured.Unstructured) (all []netip.Prefix) {
+	annotations := node.GetAnnotations()
+	for _, name := range []string{
+		"IPv4IPIPTunnelAddr", "IPv4VXLANTunnelAddr", "IPv6VXLANTunnelAddr",
+		"IPv4WireguardInterfaceAddr", "IPv6WireguardInterfaceAddr",
+	} {
+		if a, err := netip.ParseAddr(annotations["projectcalico.org/"+name]); err == nil {
 			all = append(all, netip.PrefixFrom(a, a.BitLen()))
 		}
 	}
