@@ -33,7 +33,7 @@ type restrictionsPart struct {
 }
 
 func (p *restrictionsPart) Start(_ context.Context, r *runner) (err error) {
-	if p.rules, err = host.NewRestrictedRules(); err != nil {
+	if p.rules, err = host.NewRestrictedRules(p.cfg.Cluster.ServiceCIDRs...); err != nil {
 		return err
 	}
 	keeper := restricted.New(restricted.Config{

@@ -1,6 +1,7 @@
 package host
 
 import (
+	"net/netip"
 	"slices"
 
 	"github.com/google/nftables"
@@ -68,16 +69,17 @@ func (r Restrictions) elements() setElements {
 type RestrictedRules struct {
 	*setTable
 	// local is set once the kernel has rejected the rules that need nft_fib.
-	local *localSets
+	local        *localSets
+	serviceCIDRs []netip.Prefix
 }
 
 // NewRestrictedRules returns a RestrictedRules without changing any rules.
-func NewRestrictedRules() (*RestrictedRules, error) {
+func NewRestrictedRules(serviceCIDRs ...netip.Prefix) (*RestrictedRules, error) {
 	t, err := newSetTable(restrictedTable, "nft_ct and nft_reject_inet", restrictedChains(localByFIB()), restrictedSets)
 	if err != nil {
 		return nil, err
 	}
-	return &RestrictedRules{setTable: t}, nil
+	return &RestrictedRules{setTable: t, serviceCIDRs: serviceCIDRs}, nil
 }
 
 // Set replaces the restrictions. Until complete is set, it also keeps the previous
@@ -101,7 +103,7 @@ func (r *RestrictedRules) switchRules() {
 	defer r.mu.Unlock()
 	if r.local == nil {
 		r.local = &localSets{netns: r.f.netns}
-		r.f.chains = restrictedChains(localBySets())
+		r.f.chains = append(restrictedChains(localBySets()), translatedChains(r.serviceCIDRs)...)
 		r.addOwnSets = r.local.add
 	} else {
 		r.local, r.f.chains, r.addOwnSets = nil, restrictedChains(localByFIB()), nil
@@ -191,4 +193,41 @@ func restrictedChains(local [][]expr.Any) []chain {
 		{"reject-in", filter, nftables.ChainHookPrerouting, mangle, rejected},
 		{"reject-out", filter, nftables.ChainHookOutput, mangle, rejected},
 	}
+}
+
+// translatedChains reject what kube-proxy has translated at a node port of an address that the
+// [localSets] lack yet. A cluster IP may have a port with the same number.
+func translatedChains(serviceCIDRs []netip.Prefix) []chain {
+	const protocol, port = unix.NFT_REG32_00, unix.NFT_REG32_01
+	atNodePort := append(isDNATed(),
+		// Only the client's packets, because the reset belongs to the connection too.
+		&expr.Ct{Key: expr.CtKeyDIRECTION, Register: 1}, &expr.Cmp{Register: 1, Op: expr.CmpOpEq, Data: []byte{0}},
+		&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: protocol},
+		&expr.Ct{Key: expr.CtKeyPROTODST, Register: port},
+		&expr.Lookup{SourceRegister: protocol, SetName: setNodePorts})
+
+	var rules []rule
+	for _, cidr := range serviceCIDRs {
+		rules = append(rules, append(wasTo(cidr), &expr.Verdict{Kind: expr.VerdictAccept}))
+	}
+	rules = append(rules,
+		slices.Concat(protocolIs(unix.IPPROTO_TCP), atNodePort, []expr.Any{&expr.Reject{Type: unix.NFT_REJECT_TCP_RST}}),
+		slices.Concat(protocolIs(unix.IPPROTO_UDP), atNodePort, []expr.Any{&expr.Verdict{Kind: expr.VerdictDrop}}))
+
+	return []chain{
+		filterChain("translated-forward", nftables.ChainHookForward, rules...),
+		filterChain("translated-in", nftables.ChainHookInput, rules...),
+		filterChain("translated-out", nftables.ChainHookOutput, rules...),
+	}
+}
+
+// wasTo is isTo for a connection's destination before NAT.
+func wasTo(cidr netip.Prefix) []expr.Any {
+	match := isTo(cidr)
+	for i, e := range match {
+		if _, loads := e.(*expr.Payload); loads {
+			match[i] = &expr.Ct{Key: expr.CtKeyDST, Register: 1}
+		}
+	}
+	return match
 }

@@ -65,7 +65,8 @@ func testRestrictedPorts(t *testing.T, hasFIB bool) {
 		}{
 			{key(four, 80), true}, {key(six, 80), true}, {key(streetNode[0], 81), true}, {key(streetNode[1], 81), true},
 			{key(streetNode[0], 30080), true}, {key(streetNode[1], 30080), true},
-			{key(four, 81), false}, {key(four, 30080), false}, {key(streetNode[1], 30081), false},
+			{key(four, 81), false}, {key(four, 30080), false}, {key(six, 30080), false},
+			{key(streetNode[1], 30081), false},
 		} {
 			s.sourcePort++
 			_, err := s.ask("tcp", netip.AddrPortFrom(c.to.Address, c.to.Port), 10)
@@ -77,7 +78,7 @@ func testRestrictedPorts(t *testing.T, hasFIB bool) {
 	var rules *RestrictedRules
 	start := func() {
 		tunneltest.In(t, s.node, func() {
-			started, err := NewRestrictedRules()
+			started, err := NewRestrictedRules(netip.PrefixFrom(four, 24), netip.PrefixFrom(six, 64))
 			must(t, err)
 			rules = started
 			if !hasFIB { // The kernel rejects a lookup without flags too.
@@ -117,6 +118,12 @@ func testRestrictedPorts(t *testing.T, hasFIB bool) {
 				Dst: to, LinkIndex: 1, Table: unix.RT_TABLE_LOCAL, Type: unix.RTN_LOCAL, Scope: netlink.SCOPE_HOST,
 			}))
 		}
+	})
+	s.sourcePort++
+	if _, err := s.ask("tcp", netip.MustParseAddrPort("100.64.65.1:30080"), 10); !errors.Is(err, unix.ECONNREFUSED) {
+		t.Errorf("before the agent sees a new address, a connection to it ends with %v", err)
+	}
+	tunneltest.In(t, s.node, func() {
 		repairs := upkeep.NewRepairs(slog.New(slog.DiscardHandler))
 		repairs.Begin()
 		must(t, rules.Keep(repairs))
@@ -124,6 +131,7 @@ func testRestrictedPorts(t *testing.T, hasFIB bool) {
 	for ip, local := range map[string]bool{
 		"100.64.65.255": true, "100.64.66.0": true, "100.64.66.1": false, "fd00:65::9": true, "fd00:65:0:1::9": false,
 	} {
+		local = local || !hasFIB // The rules above translate every address.
 		s.sourcePort++
 		_, err := s.ask("tcp", netip.AddrPortFrom(netip.MustParseAddr(ip), 30080), 10)
 		if (local && !errors.Is(err, unix.ECONNREFUSED)) || (!local && err != nil) {
