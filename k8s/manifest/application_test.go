@@ -253,9 +253,9 @@ func TestProtectionsAmongTheLabels(t *testing.T) {
 		}
 	}
 
-	documents, err := ParsePolicies("east", "",
-		[]byte(`{apiVersion: v1, kind: Namespace, metadata: {name: a, labels: {clustermesh.cilium.io/global: "false"}}}`))
-	if err != nil || !documents[0].Local {
-		t.Errorf("a Namespace: got %+v, %v", documents, err)
+	const namespace = `{apiVersion: v1, kind: Namespace, metadata: {name: a, labels: {clustermesh.cilium.io/global: "false"}}}`
+	set, err := ParseRequest(strings.NewReader(namespace), Options{Parts: Policies, Cluster: "east"})
+	if err != nil || !set.Policies[0].Local {
+		t.Errorf("a Namespace: got %+v, %v", set, err)
 	}
 }

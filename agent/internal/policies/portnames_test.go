@@ -1,6 +1,7 @@
 package policies
 
 import (
+	"strings"
 	"testing"
 
 	"causeway/clustermesh/table/tabletest"
@@ -9,11 +10,13 @@ import (
 )
 
 func TestPolicyCannotNameAPortThatOnlyAServiceKnows(t *testing.T) {
-	documents, err := manifest.ParsePolicies("east", "", []byte(`{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy,
-  metadata: {name: deny}, spec: {endpointSelector: {}, egressDeny: [{toPorts: [{ports: [{port: admin}]}]}]}}`))
+	set, err := manifest.ParseRequest(strings.NewReader(`{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy,
+  metadata: {name: deny}, spec: {endpointSelector: {}, egressDeny: [{toPorts: [{ports: [{port: admin}]}]}]}}`),
+		manifest.Options{Parts: manifest.Policies, Cluster: "east"})
 	if err != nil {
 		t.Fatal(err)
 	}
+	documents := set.Policies
 
 	// Without a number, the Service depends on the pods' labels, as the policy does.
 	for number, rejected := range map[uint16]bool{9000: true, 0: false} {

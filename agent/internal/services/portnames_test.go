@@ -19,11 +19,12 @@ func TestServiceCannotServeAPortThatAPolicyMisses(t *testing.T) {
 
 	for namespace, rejected := range map[string]bool{"default": true, "other": false} {
 		s := newServices(t, fake.NewMemory())
-		documents, err := manifest.ParsePolicies("east", namespace, []byte(deny))
+		set, err := manifest.ParseRequest(strings.NewReader(deny),
+			manifest.Options{Parts: manifest.Policies, Cluster: "east", Namespace: namespace})
 		if err != nil {
 			t.Fatal(err)
 		}
-		tabletest.Put(t, s.Tables, s.Tables.Documents, documents...)
+		tabletest.Put(t, s.Tables, s.Tables.Documents, set.Policies...)
 
 		_, err = s.Apply(t.Context(), []byte(application))
 		if (err != nil) != rejected || strings.Contains(fmt.Sprint(err), "use the number 9000") != rejected {
