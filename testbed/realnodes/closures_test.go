@@ -9,7 +9,7 @@ import (
 )
 
 // closingServices has the cluster IPs of closing.yaml's Services.
-var closingServices = map[string]string{"ledger": "10.96.0.81", "journal": "10.96.0.82", "orders": "10.96.0.83"}
+var closingServices = map[string]string{"ledger": "10.96.0.81", "journal": "10.96.0.82"}
 
 func closingURL(service string) string { return "http://" + closingServices[service] }
 
@@ -25,7 +25,6 @@ func (in installation) wantClosuresNamed(b bed) {
 	// TestPaths shows the effects of the closures that name no object.
 	want := []string{
 		"default/ledger",
-		"Service default/orders will have no backends",
 		"will reach the nodes' own servers, such as exporters, only over your network",
 	}
 	if !in.helm {
@@ -53,17 +52,14 @@ func (in installation) wantClosuresNamed(b bed) {
 
 // awaitClosures waits until a cluster's version has closed what the dry run names, and nothing else.
 func (in installation) awaitClosures(b bed, peer string, runs build) {
-	ownVisitor := in.Name + "/visitor"
-	peersVisitor := peer + "/visitor"
+	visitor := peer + "/visitor"
 
-	b.awaitServers(peersVisitor, closingURL("journal"), in.Name)
+	b.awaitServers(visitor, closingURL("journal"), in.Name)
 	if runs.version == version.Previous {
-		b.awaitServers(peersVisitor, closingURL("ledger"), in.Name)
-		b.awaitServers(ownVisitor, closingURL("orders"), in.Name)
-		return
+		b.awaitServers(visitor, closingURL("ledger"), in.Name)
+	} else {
+		b.awaitClosed(visitor, closingURL("ledger"))
 	}
-	b.awaitClosed(peersVisitor, closingURL("ledger"))
-	b.awaitClosed(ownVisitor, closingURL("orders"))
 }
 
 func (b bed) awaitClosed(place, url string) {

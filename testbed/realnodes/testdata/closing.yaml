@@ -1,4 +1,4 @@
-# Three Services that serve the visitor under 0.6.0. The upgrade closes ledger and orders.
+# Two Services that serve the peer's visitor under 0.6.0. The upgrade closes ledger.
 apiVersion: v1
 kind: Pod
 metadata:
@@ -27,11 +27,7 @@ metadata:
   name: {{$name}}
   annotations:
     service.cilium.io/global: "true"
-{{- if eq $name "orders"}}
-    causeway.io/failover: "east;west" # 0.6.0 ignores a Service's annotations if one is invalid.
-{{- else}}
     service.cilium.io/affinity: remote
-{{- end}}
 spec:
   clusterIP: {{$ip}}
   selector: {app: {{$name}}}
