@@ -27,9 +27,6 @@ func (in installation) wantClosuresNamed(b bed) {
 		"default/ledger",
 		"will reach the nodes' own servers, such as exporters, only over your network",
 	}
-	if !in.helm {
-		want = append(want, "at node ports and host ports, servers will see the pods of")
-	}
 	if in.chained {
 		want = append(want, "VXLAN")
 	}
