@@ -62,7 +62,9 @@ func peerClusterIPs(s api.Service, self string) (all []lb.Frontend) {
 	}
 
 	for _, f := range s.Frontends {
-		if f.Cluster != self && !slices.Contains(seen, f.Address) {
+		// In chained mode, an L7 Service also has a frontend at each IP's shadow address.
+		declares := func(d lb.Service) bool { return slices.Contains(d.ClusterIPs, f.Address) }
+		if f.Cluster != self && slices.ContainsFunc(s.Declared, declares) && !slices.Contains(seen, f.Address) {
 			seen = append(seen, f.Address)
 			all = append(all, f.Frontend)
 		}

@@ -12,13 +12,17 @@ import (
 
 func TestUpgradeNamesThePeersClusterIPsThatItRejects(t *testing.T) {
 	service := api.Service{Declared: []lb.Service{
-		{Cluster: "east", ClusterIPs: []netip.Addr{netip.MustParseAddr("192.168.9.9")}},
+		{Cluster: "east", ClusterIPs: []netip.Addr{netip.MustParseAddr("192.168.9.9")}}, {Cluster: "west"},
 	}}
-	for _, ip := range []string{"172.21.0.5", "192.168.9.9", "192.168.50.10", "192.168.50.10", "172.21.7.1"} {
+	const shadow = "253.21.0.5"
+	for _, ip := range []string{"172.21.0.5", "192.168.9.9", "192.168.50.10", "192.168.50.10", "172.21.7.1", shadow} {
 		var f api.Frontend
 		f.Cluster = "west"
 		f.Address = netip.MustParseAddr(ip)
 		service.Frontends = append(service.Frontends, f)
+		if ip != shadow {
+			service.Declared[1].ClusterIPs = append(service.Declared[1].ClusterIPs, f.Address)
+		}
 	}
 	nodes := make([]api.Node, 2)
 	nodes[0].Cluster = "east"
