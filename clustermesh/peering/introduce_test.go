@@ -71,7 +71,7 @@ func TestIsolated(t *testing.T) {
 			if !strings.Contains(e.String(), "peers of west that will not be connected, because a connection lacks --introduce: east") {
 				t.Errorf("not told:\n%s", e)
 			}
-			if said := e.String(); !strings.Contains(said, tc.why) || strings.Contains(said, "--introduce") != (tc.why != "") {
+			if said := e.String(); !strings.Contains(said, tc.why) || strings.Contains(said, "must pass") != (tc.why != "") {
 				t.Errorf("want the notice %q in:\n%s", tc.why, e)
 			}
 			// It is not introduced on request either, nor to clusters that join later.
