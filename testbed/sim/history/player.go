@@ -5,6 +5,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
 	"time"
 
 	"causeway/observe/api"
@@ -253,6 +257,9 @@ func (p *player) recover() error {
 	if err := p.pass(recoveryTime); err != nil {
 		return err
 	}
+	if err := p.each(p.giveUpPolicies); err != nil {
+		return err
+	}
 	if err := p.awaitAgreement(0); err != nil {
 		return err
 	}
@@ -277,6 +284,35 @@ func (p *player) recover() error {
 		return err
 	}
 	return p.checkServed()
+}
+
+// giveUpPolicies removes a node's files, as status advises if no copy of the policies is left.
+// Until then, no pod starts on the node.
+func (p *player) giveUpPolicies(n *nodeModel) error {
+	for fact, known := range n.memory {
+		if known != 0 && (fact.Kind == Policy || fact.Kind == Consent) {
+			return nil
+		}
+	}
+
+	status, err := p.world.Client(n.Node).Status(p.ctx)
+	if err != nil {
+		return fmt.Errorf("status of %s: %w", n.Node, err)
+	}
+	files := filepath.Join(p.world.StateDir(n.Node), "policies.json*")
+	if !slices.ContainsFunc(status.Problems, func(text string) bool { return strings.Contains(text, "remove "+files) }) {
+		return nil
+	}
+
+	p.stop(n)
+	paths, _ := filepath.Glob(files) // The pattern is valid.
+	for _, path := range paths {
+		if err := os.Remove(path); err != nil {
+			return err
+		}
+	}
+	p.start(n)
+	return p.pass(recoveryTime)
 }
 
 // applyControls applies the gateway objects again, as status advises if etcd has lost some.

@@ -115,7 +115,7 @@ func (o *Objects) lead(ctx context.Context, term *publish.Term) (err error) {
 // step writes the rows, and then the statuses that report them.
 func (l *leader) step(ctx context.Context) error {
 	v := l.current()
-	if len(v.lost) > 0 {
+	if v.keepsRows() {
 		return nil
 	}
 

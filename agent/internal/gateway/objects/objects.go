@@ -67,8 +67,11 @@ type Objects struct {
 type view struct {
 	objects map[routing.ID][]byte
 	// lost has the secret objects whose contents no copy has.
-	lost  []routing.ID
-	state standing.State
+	lost []routing.ID
+	// missed is true if this node has learned of other objects since it last had them all.
+	missed bool
+	stored durable.Copy
+	state  standing.State
 	// used is false until an object has been applied.
 	used bool
 	// replaced is closed when there is a newer view.
@@ -109,6 +112,14 @@ func (o *Objects) Run(ctx context.Context) error {
 				return nil
 			}
 		}
+		for v := o.current(); v.keepsRows(); v = o.current() {
+			select {
+			case <-v.replaced:
+			case <-ctx.Done():
+				return nil
+			}
+		}
+
 		return publish.Lead(ctx, o.cfg.Store, publish.Config{Holder: o.cfg.Node, Log: o.cfg.Log}, o.lead)
 	})
 	return tasks.Wait()
@@ -130,7 +141,9 @@ func parseKey(prefix, key string) (routing.ID, bool) {
 }
 
 func viewOf(c durable.Copy, state standing.State) view {
-	v := view{objects: map[routing.ID][]byte{}, state: state, used: c.Version() != 0, replaced: make(chan struct{})}
+	v := view{
+		objects: map[routing.ID][]byte{}, stored: c, state: state, used: c.Version() != 0, replaced: make(chan struct{}),
+	}
 	for key, value := range c.Values() {
 		id, _ := parseKey("", key) // The set has no other keys.
 		v.objects[id] = value
@@ -143,9 +156,11 @@ func viewOf(c durable.Copy, state standing.State) view {
 }
 
 func (o *Objects) adopt(c durable.Copy, state standing.State) {
+	before := o.current()
 	v := viewOf(c, state)
+	v.missed = len(v.lost) > 0 && (before.missed || hasNews(c, before.stored))
 	if v.used && state.IsListed() {
-		o.save(c)
+		o.save(v)
 		o.markInUse()
 	}
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strings"
 
 	"causeway/agent/internal/statefile"
@@ -16,8 +17,10 @@ import (
 )
 
 // Nodes save the objects, but not the contents of secret ones. If etcd and all agents lose
-// those together, nothing is translated until they are applied again or deleted. The rows
-// that nodes and proxies have stay in use meanwhile.
+// those together, a node keeps its rows, and its proxies their secrets, until the lost
+// objects are applied again or deleted. But the rows of a node that has missed a change may
+// lack an access control. Such a node takes a translation without the lost Secrets, in which
+// the routes that need them reject their requests.
 
 // maxNamed is the number of lost objects that a message names.
 const maxNamed = 20
@@ -33,10 +36,31 @@ func isSecret(key string, value []byte) bool {
 	return false
 }
 
+// keepsRows reports whether this node neither translates nor takes new rows. Without an Envoy
+// object, a translation would lack its filters instead of failing closed.
+func (v view) keepsRows() bool {
+	lacksMore := slices.ContainsFunc(v.lost, func(id routing.ID) bool { return id.Kind != routing.KindSecret })
+	return lacksMore || (len(v.lost) > 0 && !v.missed)
+}
+
+// hasNews reports whether a copy has a decision that an earlier one lacks, other than one that
+// supplies or deletes a lost object.
+func hasNews(c, before durable.Copy) bool {
+	for key, e := range c.Entries {
+		old := before.Entries[key]
+		resolved := old.Withheld && !e.Withheld
+		if e.Version != old.Version && !resolved {
+			return true
+		}
+	}
+	return false
+}
+
 // savedObjects is the contents of Config.File.
 type savedObjects struct {
 	// Cluster keeps a node that has moved from merging another cluster's objects.
 	Cluster string `json:"cluster"`
+	Missed  bool   `json:"missed,omitempty"`
 	durable.Copy
 }
 
@@ -45,6 +69,8 @@ func (o *Objects) restore() {
 	intact, _ := statefile.Load("gateway-objects.json", o.cfg.File, o.cfg.Log, statefile.JSON(&saved))
 	if intact {
 		if saved.Cluster == o.cfg.Cluster {
+			o.view.stored = saved.Copy
+			o.view.missed = saved.Missed
 			o.stored.Restore(saved.Copy)
 		}
 	} else if statefile.WasUsed(o.cfg.File) {
@@ -52,14 +78,14 @@ func (o *Objects) restore() {
 	}
 }
 
-func (o *Objects) save(c durable.Copy) {
+func (o *Objects) save(v view) {
 	if o.cfg.File == "" {
 		return
 	}
-	data, _ := json.Marshal(savedObjects{o.cfg.Cluster, c.Withhold(isSecret)}) // Bytes and numbers always encode.
+	data, _ := json.Marshal(savedObjects{o.cfg.Cluster, v.missed, v.stored.Withhold(isSecret)}) // Bytes and numbers always encode.
 
 	// Failures are retried and reported.
-	_ = statefile.MarkUsed(o.cfg.File, len(c.Values())+len(c.Withheld()) > 0)
+	_ = statefile.MarkUsed(o.cfg.File, len(v.objects)+len(v.lost) > 0)
 	_ = statefile.Save(o.cfg.File, data)
 }
 
@@ -91,7 +117,7 @@ func lostMessage(lost []routing.ID) string {
 	if len(lost) > maxNamed {
 		names = append(names, "more")
 	}
-	return fmt.Sprintf("etcd has lost %s, which nodes do not save, so routes and access controls stay as they were: "+
+	return fmt.Sprintf("etcd has lost %s, which nodes do not save, so routes that need them may reject requests: "+
 		"restore a backup, or run clustermesh gateway apply or delete for them", strings.Join(names, ", "))
 }
 
@@ -145,7 +171,7 @@ func (o *Objects) AwaitTranslated(ctx context.Context) bool {
 }
 
 func (v view) isTranslated(statuses map[string][]byte) bool {
-	if !v.state.IsListed() || len(v.lost) > 0 || len(statuses) != len(v.objects) {
+	if !v.state.IsListed() || v.keepsRows() || len(statuses) != len(v.objects) {
 		return false
 	}
 	for id, object := range v.objects {

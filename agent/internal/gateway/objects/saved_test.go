@@ -1,6 +1,7 @@
 package objects
 
 import (
+	"context"
 	"encoding/json"
 	"os"
 	"strings"
@@ -87,5 +88,40 @@ func TestLostSecretsMustBeAppliedOrDeleted(t *testing.T) {
 			t.Fatal(err)
 		}
 		startAgentOn(t, a.cfg.File, store, always).expect("POST", "", gatewayYAML, "have both lost the gateway objects")
+	})
+}
+
+func TestANodeThatMissedAChangeDoesNotKeepItsRows(t *testing.T) {
+	const secret = "{apiVersion: v1, kind: Secret, metadata: {name: users}, data: {key: b3BlbnNlc2FtZQ==}}"
+	withStore(t, func(t *testing.T, store *fake.Memory) {
+		takesRows := func(a *testAgent) bool {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			defer cancel()
+			return a.AwaitTranslated(ctx)
+		}
+
+		shop := tabletest.Shop("east", 1, "10.96.0.1")
+		current := startAgent(t, store, always, shop)
+		stale := startAgent(t, store, always, shop)
+		current.expect("POST", "", secret, "created")
+		stale.stop()
+		current.expect("POST", "", bothYAML, "created")
+		current.stop()
+
+		store.Wipe()
+		current = startAgentOn(t, current.cfg.File, store, always, shop)
+		expectBackend(t, store, "absent")
+
+		for range 2 { // It must remember that through a restart.
+			stale = startAgentOn(t, stale.cfg.File, store, always, shop)
+			if !takesRows(stale) {
+				t.Error("the node that missed the route keeps its rows")
+			}
+			expectBackend(t, store, "valid")
+			stale.stop()
+		}
+		if takesRows(current) {
+			t.Error("the other node gives up its rows, although its proxies have the Secret")
+		}
 	})
 }
