@@ -10,7 +10,6 @@ import (
 
 	"causeway/internal/l4"
 	"causeway/lb"
-	"causeway/tunnel/upkeep"
 )
 
 // restrictedTable keeps kube-proxy from serving the Service ports that have an
@@ -68,18 +67,18 @@ func (r Restrictions) elements() setElements {
 // thread that called NewRestrictedRules.
 type RestrictedRules struct {
 	*setTable
-	// local is set once the kernel has rejected the rules that need nft_fib.
-	local        *localSets
-	serviceCIDRs []netip.Prefix
+	// spare has the chains that are not in use: those with nft_fib, or those without.
+	spare []chain
 }
 
 // NewRestrictedRules returns a RestrictedRules without changing any rules.
 func NewRestrictedRules(serviceCIDRs ...netip.Prefix) (*RestrictedRules, error) {
-	t, err := newSetTable(restrictedTable, "nft_ct and nft_reject_inet", restrictedChains(localByFIB()), restrictedSets)
+	t, err := newSetTable(restrictedTable, "nft_ct and nft_reject_inet", restrictedChains(localByFIB()...), restrictedSets)
 	if err != nil {
 		return nil, err
 	}
-	return &RestrictedRules{setTable: t, serviceCIDRs: serviceCIDRs}, nil
+	spare := append(restrictedChains(), nodePortChains(serviceCIDRs)...)
+	return &RestrictedRules{setTable: t, spare: spare}, nil
 }
 
 // Set replaces the restrictions. Until complete is set, it also keeps the previous
@@ -101,32 +100,8 @@ func (r *RestrictedRules) Set(to Restrictions, complete bool) (inherits bool, er
 func (r *RestrictedRules) switchRules() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.local == nil {
-		r.local = &localSets{netns: r.f.netns}
-		r.f.chains = append(restrictedChains(localBySets()), translatedChains(r.serviceCIDRs)...)
-		r.addOwnSets = r.local.add
-	} else {
-		r.local, r.f.chains, r.addOwnSets = nil, restrictedChains(localByFIB()), nil
-	}
+	r.f.chains, r.spare = r.spare, r.f.chains
 	r.f.mark = markOf(r.f.chains)
-}
-
-// Keep restores the table after external changes, and follows the node's
-// addresses. Pass it to [upkeep.Upkeep.Add].
-func (r *RestrictedRules) Keep(repairs *upkeep.Repairs) error {
-	if err := r.setTable.Keep(repairs); err != nil {
-		return err
-	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.local == nil || len(r.written[setNodePorts]) == 0 || r.local.current() {
-		return nil
-	}
-	if err := r.write(r.written); err != nil {
-		r.local.added = nil
-		repairs.Do("firewall", "the node's addresses in nftables table inet "+restrictedTable, func() error { return err })
-	}
-	return nil
 }
 
 func restrictedSets(table *nftables.Table) []*nftables.Set {
@@ -142,8 +117,8 @@ func restrictedSets(table *nftables.Table) []*nftables.Set {
 	return all
 }
 
-// restrictedChains takes the alternative matches for a local destination.
-func restrictedChains(local [][]expr.Any) []chain {
+// restrictedChains covers node ports only if it gets a match for a local destination.
+func restrictedChains(local ...expr.Any) []chain {
 	// A key is in consecutive 32-bit registers: protocol, port and address.
 	const protocol, port, address = unix.NFT_REG32_00, unix.NFT_REG32_01, unix.NFT_REG32_02
 	const source, destination = 0, 1
@@ -161,21 +136,13 @@ func restrictedChains(local [][]expr.Any) []chain {
 		})
 	}
 	matches := [][]expr.Any{listed(setTranslated, true, destination), listed(setTranslated, false, destination)}
-	for _, isLocal := range local {
-		matches = append(matches, slices.Concat(portAt(destination),
-			[]expr.Any{&expr.Lookup{SourceRegister: protocol, SetName: setNodePorts}}, isLocal))
+	if local != nil {
+		matches = append(matches, append(toNodePort(), local...))
 	}
-	// The reply to a connection from a node port is not a client's packet.
-	fromClient := []expr.Any{
-		&expr.Ct{Key: expr.CtKeyDIRECTION, Register: 1}, &expr.Cmp{Register: 1, Op: expr.CmpOpEq, Data: []byte{0}},
-	}
+
 	var rejected, requests, both []rule
 	for _, match := range matches {
-		rejected = append(rejected,
-			slices.Concat(protocolIs(unix.IPPROTO_TCP), match, fromClient,
-				[]expr.Any{&expr.Reject{Type: unix.NFT_REJECT_TCP_RST}}),
-			slices.Concat(protocolIs(unix.IPPROTO_UDP), match, fromClient,
-				[]expr.Any{&expr.Verdict{Kind: expr.VerdictDrop}}))
+		rejected = append(rejected, rejectClients(match)...)
 	}
 	for _, is4 := range []bool{true, false} {
 		request := append(listed(setProxied, is4, destination), &expr.Notrack{})
@@ -195,39 +162,16 @@ func restrictedChains(local [][]expr.Any) []chain {
 	}
 }
 
-// translatedChains reject what kube-proxy has translated at a node port of an address that the
-// [localSets] lack yet. A cluster IP may have a port with the same number.
-func translatedChains(serviceCIDRs []netip.Prefix) []chain {
-	const protocol, port = unix.NFT_REG32_00, unix.NFT_REG32_01
-	atNodePort := append(isDNATed(),
-		// Only the client's packets, because the reset belongs to the connection too.
+// rejectClients rejects the matching packets of clients. The reply to a connection from a
+// node port is none, and neither is a reset.
+func rejectClients(match []expr.Any) []rule {
+	fromClient := []expr.Any{
 		&expr.Ct{Key: expr.CtKeyDIRECTION, Register: 1}, &expr.Cmp{Register: 1, Op: expr.CmpOpEq, Data: []byte{0}},
-		&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: protocol},
-		&expr.Ct{Key: expr.CtKeyPROTODST, Register: port},
-		&expr.Lookup{SourceRegister: protocol, SetName: setNodePorts})
-
-	var rules []rule
-	for _, cidr := range serviceCIDRs {
-		rules = append(rules, append(wasTo(cidr), &expr.Verdict{Kind: expr.VerdictAccept}))
 	}
-	rules = append(rules,
-		slices.Concat(protocolIs(unix.IPPROTO_TCP), atNodePort, []expr.Any{&expr.Reject{Type: unix.NFT_REJECT_TCP_RST}}),
-		slices.Concat(protocolIs(unix.IPPROTO_UDP), atNodePort, []expr.Any{&expr.Verdict{Kind: expr.VerdictDrop}}))
-
-	return []chain{
-		filterChain("translated-forward", nftables.ChainHookForward, rules...),
-		filterChain("translated-in", nftables.ChainHookInput, rules...),
-		filterChain("translated-out", nftables.ChainHookOutput, rules...),
+	return []rule{
+		slices.Concat(protocolIs(unix.IPPROTO_TCP), match, fromClient,
+			[]expr.Any{&expr.Reject{Type: unix.NFT_REJECT_TCP_RST}}),
+		slices.Concat(protocolIs(unix.IPPROTO_UDP), match, fromClient,
+			[]expr.Any{&expr.Verdict{Kind: expr.VerdictDrop}}),
 	}
-}
-
-// wasTo is isTo for a connection's destination before NAT.
-func wasTo(cidr netip.Prefix) []expr.Any {
-	match := isTo(cidr)
-	for i, e := range match {
-		if _, loads := e.(*expr.Payload); loads {
-			match[i] = &expr.Ct{Key: expr.CtKeyDST, Register: 1}
-		}
-	}
-	return match
 }

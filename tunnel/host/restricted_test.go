@@ -3,6 +3,7 @@ package host
 import (
 	"errors"
 	"log/slog"
+	"net"
 	"net/netip"
 	"testing"
 
@@ -82,7 +83,7 @@ func testRestrictedPorts(t *testing.T, hasFIB bool) {
 			must(t, err)
 			rules = started
 			if !hasFIB { // The kernel rejects a lookup without flags too.
-				rules.f.chains = restrictedChains([][]expr.Any{{&expr.Fib{Register: 1}}})
+				rules.f.chains = restrictedChains(&expr.Fib{Register: 1})
 			}
 			t.Cleanup(func() { started.Close() })
 		})
@@ -123,11 +124,6 @@ func testRestrictedPorts(t *testing.T, hasFIB bool) {
 	if _, err := s.ask("tcp", netip.MustParseAddrPort("100.64.65.1:30080"), 10); !errors.Is(err, unix.ECONNREFUSED) {
 		t.Errorf("before the agent sees a new address, a connection to it ends with %v", err)
 	}
-	tunneltest.In(t, s.node, func() {
-		repairs := upkeep.NewRepairs(slog.New(slog.DiscardHandler))
-		repairs.Begin()
-		must(t, rules.Keep(repairs))
-	})
 	for ip, local := range map[string]bool{
 		"100.64.65.255": true, "100.64.66.0": true, "100.64.66.1": false, "fd00:65::9": true, "fd00:65:0:1::9": false,
 	} {
@@ -140,4 +136,25 @@ func testRestrictedPorts(t *testing.T, hasFIB bool) {
 	}
 	set(Restrictions{}, true)
 	expect("once the agent knows better", false)
+
+	// IPVS sets no NAT status, and takes what routing delivers to the node, as a socket does.
+	set(all, true)
+	const atNewAddress = "100.64.65.2:30080"
+	tunneltest.In(t, s.node, func() {
+		conn := new(nftables.Conn)
+		conn.DelTable(&nftables.Table{Name: "kube-proxy", Family: nftables.TableFamilyINet})
+		must(t, conn.Flush())
+		must(t, netlink.LinkSetUp(&netlink.Device{Index: 1}))
+
+		listener, err := net.Listen("tcp", ":30080")
+		must(t, err)
+		t.Cleanup(func() { listener.Close() })
+		if _, err := net.DialTimeout("tcp", atNewAddress, tunneltest.Timeout); !errors.Is(err, unix.ECONNREFUSED) {
+			t.Errorf("without NAT, the node's own connection ends with %v", err)
+		}
+	})
+	s.sourcePort++
+	if _, err := s.ask("tcp", netip.MustParseAddrPort(atNewAddress), 10); !errors.Is(err, unix.ECONNREFUSED) {
+		t.Errorf("without NAT, a pod's connection ends with %v", err)
+	}
 }

@@ -35,7 +35,7 @@ func (s *natTopology) mapAllHostPorts() {
 			for _, to := range streetOutside {
 				family, _, _ := addressField(to.Is4())
 				conn.AddRule(&nftables.Rule{Table: table, Chain: chain, Exprs: slices.Concat(
-					familyIs(family), protocolIs(unix.IPPROTO_TCP), localByFIB()[0], []expr.Any{
+					familyIs(family), protocolIs(unix.IPPROTO_TCP), localByFIB(), []expr.Any{
 						&expr.Immediate{Register: 1, Data: to.AsSlice()},
 						&expr.Immediate{Register: 2, Data: []byte{0, 7}},
 						&expr.NAT{Type: expr.NATTypeDestNAT, Family: uint32(family), RegAddrMin: 1, RegProtoMin: 2},

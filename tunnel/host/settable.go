@@ -20,8 +20,6 @@ type setTable struct {
 	f     Firewall
 	table *nftables.Table
 	sets  func(*nftables.Table) []*nftables.Set
-	// addOwnSets, if not nil, adds sets whose elements do not come from the caller.
-	addOwnSets func(*nftables.Conn, *nftables.Table) error
 	// modules names the kernel modules that the rules need.
 	modules string
 	// inherited holds the previous agent's elements, and is nil until they are read.
@@ -151,9 +149,6 @@ func (r *setTable) write(elements setElements) error {
 				list = append(list, nftables.SetElement{Key: []byte(key)})
 			}
 			err = errors.Join(err, addSet(conn, set, list))
-		}
-		if r.addOwnSets != nil {
-			err = errors.Join(err, r.addOwnSets(conn, r.table))
 		}
 		r.f.addChains(conn, r.table)
 	}
