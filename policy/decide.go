@@ -219,8 +219,8 @@ func rulesOf(policies []*Policy, subject *End, d Direction) (rules []Cited, isol
 			}
 			isolates = isolates || spec.Isolates[d]
 			for i := range spec.Rules {
-				if spec.Rules[i].Direction == d {
-					rules = append(rules, Cited{p, &spec.Rules[i]})
+				if r := &spec.Rules[i]; r.Direction == d && (r.Action == Deny || !subject.lacksUsedLabels()) {
+					rules = append(rules, Cited{p, r})
 				}
 			}
 		}

@@ -42,6 +42,12 @@ const (
 // omittedMany replaces a list that is too long. Any label that the identity lacks may be omitted.
 const omittedMany = "many"
 
+// OmittedUsed is the value for a pod that has more labels which policies use than an identity
+// holds. Every policy that may select such a pod applies to it, but only with its deny rules.
+const OmittedUsed = "used"
+
+func (e *End) lacksUsedLabels() bool { return e.Labels[OmittedLabel] == OmittedUsed }
+
 func digest(key string) string { return fmt.Sprintf("%04x", uint16(crc32.ChecksumIEEE([]byte(key)))) }
 
 // ListOmitted returns the value of OmittedLabel for some keys. It is empty if all are
@@ -84,7 +90,7 @@ func (e *End) omits(key string) bool {
 	if _, has := e.Label(key); has {
 		return false
 	}
-	if list == omittedMany {
+	if list == omittedMany || list == OmittedUsed {
 		return true
 	}
 
@@ -108,7 +114,7 @@ func (e *End) mayOmit(key string) bool {
 		return len(e.Labels) >= identity.MaxLabels // Not every agent reserves room for it.
 	case strings.HasPrefix(key, identity.PortLabels):
 		// The local cluster keeps the ports that its policies use.
-		return e.Omits != 0 && len(e.Labels) >= identity.MaxLabels
+		return (e.Omits != 0 || e.lacksUsedLabels()) && len(e.Labels) >= identity.MaxLabels
 	case e.Omits&OmitsVolatile != 0 && IsVolatile(key):
 		return true
 	case e.Labels[OmittedLabel] != "":

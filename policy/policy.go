@@ -96,6 +96,9 @@ func (s *Spec) About(e *End) bool {
 	if e.Kind == Gateway {
 		return s.Gateways
 	}
+	if e.Kind == Pod && e.lacksUsedLabels() {
+		return s.Nodes == nil && s.Subject.maySelect(e)
+	}
 	return (s.Nodes == nil) == (e.Kind == Pod) && s.Subject.Matches(e.Label)
 }
 

@@ -12,7 +12,7 @@ import (
 )
 
 // podLabels returns a pod's identity labels. used holds the keys that policies refer to,
-// which are never omitted. Errors are user-facing.
+// which are omitted last. Errors are user-facing.
 func podLabels(pod *corev1.Pod, used map[string]bool) (identity.Labels, error) {
 	labels := k8s.SelectableLabels(pod)
 
@@ -34,7 +34,10 @@ func podLabels(pod *corev1.Pod, used map[string]bool) (identity.Labels, error) {
 		if list := policy.ListOmitted(omitted); list != "" {
 			labels[policy.OmittedLabel] = list
 		}
-		if len(labels) <= identity.MaxLabels || len(spare) == 0 {
+		if len(labels) > identity.MaxLabels && len(spare) == 0 {
+			omitUsed(labels)
+		}
+		if len(labels) <= identity.MaxLabels {
 			return labels, identity.CheckLabels(labels)
 		}
 
@@ -43,6 +46,18 @@ func podLabels(pod *corev1.Pod, used map[string]bool) (identity.Labels, error) {
 		delete(labels, key)
 		if !k8s.IsSynthetic(key) {
 			omitted = append(omitted, key)
+		}
+	}
+}
+
+// omitUsed makes labels fit, although policies use all of them.
+func omitUsed(labels identity.Labels) {
+	labels[policy.OmittedLabel] = policy.OmittedUsed
+	kept := []string{identity.NamespaceLabel, policy.ServiceAccountLabel, policy.OmittedLabel}
+
+	for _, key := range slices.Backward(slices.Sorted(maps.Keys(labels))) {
+		if len(labels) > identity.MaxLabels && !slices.Contains(kept, key) {
+			delete(labels, key)
 		}
 	}
 }

@@ -239,6 +239,34 @@ func TestCrowdedPodCanBeQuarantined(t *testing.T) {
 	}
 }
 
+func TestPodWithTooManyUsedLabelsFailsClosed(t *testing.T) {
+	pod := newPod("shop", "node1", map[string]string{"quarantine": "true"})
+	pod.Namespace = "web"
+	used := map[string]bool{"quarantine": true, "trusted": true}
+	for i := range identity.MaxLabels {
+		key := fmt.Sprintf("label-%02d", i)
+		pod.Labels[key] = "x"
+		used[key] = true
+	}
+
+	labels, err := podLabels(pod, used)
+	if err != nil || labels[identity.NamespaceLabel] != "web" {
+		t.Fatalf("the labels are %v: %v", labels, err)
+	}
+
+	selecting := func(key string, rules ...policy.Rule) *policy.Policy {
+		spec := policy.Spec{Subject: policy.Selector{policy.Is(key, "true")}, Isolates: [2]bool{true, true}, Rules: rules}
+		return &policy.Policy{Tier: policy.Network, Specs: []policy.Spec{spec}}
+	}
+	allowAll := policy.Rule{Direction: policy.Egress, Action: policy.Allow, Peers: []policy.Peer{{Any: true}}}
+	policies := []*policy.Policy{selecting("quarantine"), selecting("trusted", allowAll)}
+
+	c := policy.Connection{From: policy.End{Kind: policy.Pod, Labels: labels}, To: policy.End{Kind: policy.World}}
+	if v := policy.Decide(policies, policy.Egress, &c); v.Allowed {
+		t.Errorf("the quarantined pod's egress is allowed: %+v", v)
+	}
+}
+
 func TestCrowdedPodKeepsWhatPoliciesUse(t *testing.T) {
 	pod := newPod("shop", "node1", map[string]string{policy.OmittedLabel: "forged"})
 	pod.Namespace = "web"

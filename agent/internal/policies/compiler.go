@@ -5,6 +5,7 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
+	"strconv"
 	"strings"
 
 	"causeway/identity"
@@ -64,6 +65,7 @@ func (c *compiler) compile(policies []*policy.Policy, subject *policy.End) *poli
 	ports := maps.Clone(subject.Labels)
 	maps.DeleteFunc(ports, func(key, _ string) bool { return !strings.HasPrefix(key, identity.PortLabels) })
 	key := []byte(identity.Labels(ports).String())
+	key = strconv.AppendBool(key, subject.Labels[policy.OmittedLabel] == policy.OmittedUsed)
 	for _, a := range subject.NodeAddresses {
 		key = a.AppendTo(append(key, ' '))
 	}
