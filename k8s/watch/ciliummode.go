@@ -15,6 +15,8 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/fields"
+	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/types"
 
 	"causeway/internal/cilium"
 	"causeway/policy"
@@ -79,9 +81,11 @@ type ciliumWatch struct {
 	// configs has the data of each cilium-config by namespace. Tenants can create
 	// one too, so it counts only in kube-system and in the namespaces of agents.
 	configs map[string]map[string]string
-	// agents has the last Cilium pod that this node ran, by namespace. Both maps are
+	// agents has the last Cilium pod that this node ran, by namespace. These three maps are
 	// nil until they are listed.
 	agents         map[string]corev1.PodSpec
+	nodeConfigs    map[types.NamespacedName]nodeConfig
+	nodeLabels     labels.Set
 	forbiddenSince time.Time
 }
 
@@ -93,7 +97,8 @@ func (p *Policies) FollowCilium(changed func()) (mode func() (policy.Mode, bool)
 	return func() (policy.Mode, bool) {
 		p.s.mu.Lock()
 		defer p.s.mu.Unlock()
-		return p.cilium.mode(time.Now())
+		m, listed := p.cilium.mode(time.Now())
+		return m, listed && p.s.nodesListed
 	}
 }
 
@@ -102,13 +107,13 @@ func (w *ciliumWatch) mode(now time.Time) (m policy.Mode, listed bool) {
 	case !w.forbiddenSince.IsZero() && (w.configs == nil || now.Sub(w.forbiddenSince) > forbiddenGrace):
 		return unknownCiliumMode("the agent lacks the RBAC permission to watch the ConfigMap %s, "+
 			"which an upgrade with the CLI or Helm grants", cilium.ConfigName), true
-	case w.configs == nil || w.agents == nil:
+	case w.configs == nil || w.agents == nil || w.nodeConfigs == nil:
 		return m, false
 	}
 	var found []policy.Mode
 	for _, namespace := range slices.Sorted(maps.Keys(w.configs)) {
 		if agent, runs := w.agents[namespace]; runs || namespace == metav1.NamespaceSystem {
-			found = append(found, CiliumPolicyMode(namespace, w.configs[namespace], agent))
+			found = append(found, CiliumPolicyMode(namespace, w.configOf(namespace), agent))
 		}
 	}
 	if len(found) == 0 {
@@ -146,6 +151,7 @@ func (w *ciliumWatch) run(ctx context.Context, tasks *errgroup.Group, s *Source)
 		put:  func(_ statedb.WriteTxn, p *corev1.Pod) error { return w.putAgents(p) },
 		drop: func(statedb.WriteTxn, *corev1.Pod) error { return nil }, // Its datapath stays.
 	})
+	w.followNodeConfigs(ctx, tasks, s)
 }
 
 func (w *ciliumWatch) putConfigs(all ...*corev1.ConfigMap) error {

@@ -8,6 +8,10 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/types"
+	"sigs.k8s.io/yaml"
 )
 
 func TestCiliumSettingsPrecedence(t *testing.T) {
@@ -31,7 +35,7 @@ func TestCiliumSettingsPrecedence(t *testing.T) {
 }
 
 func TestCiliumModeFailsClosed(t *testing.T) {
-	w := &ciliumWatch{changed: func() {}}
+	w := &ciliumWatch{changed: func() {}, nodeConfigs: map[types.NamespacedName]nodeConfig{}}
 	want := func(after time.Duration, name, problem string) {
 		t.Helper()
 		m, listed := w.mode(time.Now().Add(after))
@@ -67,4 +71,32 @@ func TestCiliumModeFailsClosed(t *testing.T) {
 	w.noteRequest(nil)
 	run("tenant", true)
 	want(0, "always", "disagree")
+}
+
+func TestCiliumNodeConfigsTightenTheMode(t *testing.T) {
+	const edge = "nodeSelector: {matchLabels: {pool: edge}}, "
+	for _, c := range []struct{ config, namespace, spec, want string }{
+		{"default", "kube-system", edge + "defaults: {enable-policy: always, policy-audit-mode: 'false'}", "always"},
+		{"never", "kube-system", "nodeSelector: {}, defaults: {enable-policy: default}", "default with audit"},
+		{"never", "kube-system", edge + "defaults: {debug: 'true'}", "never"},
+		{"always", "kube-system", edge + "defaults: {enable-policy: never}", "always with audit"},
+		{"default", "tenant", edge + "defaults: {enable-policy: always}", "default with audit"},
+		{"default", "kube-system", "nodeSelector: {matchLabels: {pool: core}}, defaults: {enable-policy: always}", "default with audit"},
+		{"default", "kube-system", "defaults: {enable-policy: always}", "default with audit"},
+	} {
+		w := &ciliumWatch{
+			changed: func() {}, agents: map[string]corev1.PodSpec{}, nodeConfigs: map[types.NamespacedName]nodeConfig{},
+			configs: map[string]map[string]string{"kube-system": {"enable-policy": c.config, "policy-audit-mode": "true"}},
+		}
+		var o unstructured.Unstructured
+		if err := yaml.Unmarshal([]byte("{metadata: {namespace: "+c.namespace+"}, spec: {"+c.spec+"}}"), &o.Object); err != nil {
+			t.Fatal(err)
+		}
+		_ = w.putNodeConfigs(&o)
+		w.setNodeLabels(labels.Set{"pool": "edge"})
+
+		if m, _ := w.mode(time.Now()); m.String() != c.want {
+			t.Errorf("%+v: the mode is %s", c, m)
+		}
+	}
 }

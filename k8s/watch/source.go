@@ -166,6 +166,10 @@ func (s *Source) putNode(txn statedb.WriteTxn, node *corev1.Node) error {
 	if node == nil {
 		return nil
 	}
+
+	if s.policies != nil && s.policies.cilium != nil {
+		s.policies.cilium.setNodeLabels(node.Labels)
+	}
 	return s.services.setNodeLabels(txn, node.Labels)
 }
 

@@ -12,15 +12,15 @@ import (
 )
 
 // The kinds that can protect a Service are read in every installation.
-const serviceControls = `(routepolicies|backendtlspolicies|referencegrants|serviceimports|cilium(clusterwide)?envoyconfigs)`
+const serviceControls = `(routepolicies|backendtlspolicies|referencegrants|serviceimports|cilium(envoy|clusterwideenvoy|node)configs)`
 
 // addedPermissions has what a component may do beyond the last release's, as "VERB RESOURCE NAME".
 // Rules may move between its cluster roles, whose names all start with the key.
 var addedPermissions = map[string]*regexp.Regexp{
 	"ClusterRole /causeway-controller": regexp.MustCompile(`^((list|watch) ` + serviceControls + ` |patch ` + serviceControls +
 		`/status |(get|watch) customresourcedefinitions ` + serviceControls + `\..*|get (secrets|configmaps) )$`),
-	"ClusterRole /causeway-agent": regexp.MustCompile(`^((list|watch) cilium(clusterwide)?envoyconfigs |` +
-		`watch customresourcedefinitions cilium(clusterwide)?envoyconfigs\..*)$`),
+	"ClusterRole /causeway-agent": regexp.MustCompile(`^((list|watch) cilium(envoy|clusterwideenvoy|node)configs |` +
+		`watch customresourcedefinitions cilium(envoy|clusterwideenvoy|node)configs\..*)$`),
 }
 
 // compareRoles checks the rules of those roles, and removes them from both sets of objects.

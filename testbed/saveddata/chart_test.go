@@ -82,6 +82,10 @@ var intendedChanges = []struct{ why, old, now string }{
 		now: "\n          spec:\n            x-kubernetes-preserve-unknown-fields: true\n            anyOf:\n",
 	},
 	{
+		why: "agents read CiliumNodeConfigs, and the setup Job does not",
+		old: "- apiGroups:\n  - cilium.io\n  resources:\n  - ciliumnodeconfigs\n  verbs:\n  - list\n",
+	},
+	{
 		why: "agents watch the primary CNI plugin's policies",
 		old: `
 - apiGroups:

@@ -141,28 +141,6 @@ func TestPolicyModeIsReported(t *testing.T) {
 	}
 }
 
-func TestStricterCiliumNodeConfigNeedsAMode(t *testing.T) {
-	for _, c := range []struct {
-		config, node string
-		option       policy.Enforcement
-		rejected     bool
-	}{
-		{"", "enable-policy: always", "", true},
-		{"", "enable-policy: always", policy.EnforceAlways, false},
-		{"", "enable-policy: never", "", false},
-		{"policy-audit-mode: 'true'", "policy-audit-mode: 'false'", "", true},
-		{"policy-audit-mode: 'true'", "debug: 'true'", "", false},
-	} {
-		det := detectorOf(t, kubetest.WithCilium("cilium", "v1.20.2", c.config, map[string]string{
-			"ciliumnodeconfigs": "[{metadata: {name: edge}, spec: {defaults: {" + c.node + "}}}]",
-		}))
-		o := options.Options{Mode: options.ModeChained, Policy: settings.Policy{Mode: c.option}}
-		if err := det.DescribePolicyMode(t.Context(), o, new(Findings)); (err != nil) != c.rejected {
-			t.Errorf("%+v: %v", c, err)
-		}
-	}
-}
-
 func TestModeBesideAStrictPluginIsReported(t *testing.T) {
 	det := detectorOf(t, map[string]string{"daemonsets": `[{metadata: {name: aws-node, labels: {k8s-app: aws-node}},
 		spec: {template: {spec: {hostNetwork: true, containers: [{env: [{name: NETWORK_POLICY_ENFORCING_MODE, value: strict}]}]}}}}]`})

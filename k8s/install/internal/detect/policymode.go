@@ -1,15 +1,11 @@
 package detect
 
 import (
-	"cmp"
 	"context"
 	"fmt"
-	"strconv"
-	"strings"
 
 	appsv1 "k8s.io/api/apps/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
 	"causeway/internal/cilium"
 	"causeway/internal/helmvalues"
@@ -71,10 +67,7 @@ func (det Detector) DescribePolicyMode(ctx context.Context, o options.Options, f
 		warn("the policy mode is %s between clusters, but Cilium's is %s: to follow Cilium, unset %s and %s",
 			m, theirs, helmvalues.Name("policy-mode"), helmvalues.Setting("policy-audit", true))
 	}
-	if o.Policy.Mode != "" {
-		return nil
-	}
-	return det.checkNodeConfigs(ctx, beside.policyMode())
+	return nil
 }
 
 // besideOtherPlugin returns the mode that agents will choose. They read the plugin's pods
@@ -87,23 +80,4 @@ func (det Detector) besideOtherPlugin(ctx context.Context, m policy.Mode) policy
 		}
 	}
 	return m
-}
-
-// checkNodeConfigs rejects a CiliumNodeConfig that is stricter than the mode which agents follow.
-func (det Detector) checkNodeConfigs(ctx context.Context, followed policy.Mode) error {
-	strictness := map[policy.Enforcement]int{policy.EnforceNever: -1, policy.EnforceAlways: 1}
-
-	overrides, err := det.api.ListOptional(ctx, "cilium.io/v2", "CiliumNodeConfig", 0)
-	for _, c := range overrides {
-		set, _, _ := unstructured.NestedStringMap(c.Object, "spec", "defaults")
-		own := cmp.Or(policy.Enforcement(strings.ToLower(set[cilium.PolicyKey])), followed.Enforcement)
-		audits, unset := strconv.ParseBool(set[cilium.AuditKey])
-		endsAudit := followed.Audit && unset == nil && !audits
-		if strictness[own] > strictness[followed.Enforcement] || endsAudit {
-			return fmt.Errorf("CiliumNodeConfig %s/%s gives some nodes a stricter policy mode, which peers' traffic "+
-				"would bypass: set %s to the mode for the traffic between clusters",
-				c.GetNamespace(), c.GetName(), helmvalues.Name("policy-mode"))
-		}
-	}
-	return err
 }

@@ -1,5 +1,5 @@
 {{/*
-Lets agents watch Cilium's ConfigMap and Envoy configurations. Every chained cluster has this,
+Lets agents watch Cilium's settings and Envoy configurations. Every chained cluster has this,
 because Cilium may arrive later, and in any namespace.
 */}}
 {{- if eq .Values.mode "chained" }}
@@ -10,6 +10,11 @@ metadata:
   labels: {{- include "causeway.labels" "cilium" | nindent 4 }}
 rules:
 - {apiGroups: [""], resources: [configmaps], resourceNames: [cilium-config, causeway-handover], verbs: [list, watch]}
+- {apiGroups: [cilium.io], resources: [ciliumnodeconfigs], verbs: [list, watch]}
+- apiGroups: [apiextensions.k8s.io]
+  resources: [customresourcedefinitions]
+  resourceNames: [ciliumnodeconfigs.cilium.io]
+  verbs: [watch]
 {{ .Files.Get "generated/envoy-rules.yaml" | trim }}
 ---
 {{ include "causeway.binding" (dict "root" $ "ClusterRole" "causeway-agent-cilium" "to" "causeway-agent" "component" "cilium") }}

@@ -124,7 +124,6 @@ rules:
   resourceNames: [antrea-config, canal-config, kube-flannel-cfg, rke2-canal-config]
   verbs: [get]
 - {apiGroups: [acn.azure.com], resources: [nodenetworkconfigs], verbs: [list]}
-- {apiGroups: [cilium.io], resources: [ciliumnodeconfigs], verbs: [list]}
 # Whether Cilium's ClusterMesh is enabled.
 - {apiGroups: [""], resources: [services], resourceNames: [clustermesh-apiserver], verbs: [get]}
 - {apiGroups: [""], resources: [secrets], resourceNames: [cilium-clustermesh], verbs: [get]}
