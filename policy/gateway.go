@@ -35,6 +35,10 @@ func (r *GatewayRules) Equal(other *GatewayRules) bool {
 	return same(r.Enforced, other.Enforced) && same(r.Audited, other.Audited)
 }
 
+// PeerNode replaces the identity of another cluster's node in a [GatewayUpdate]. Its pods reach a
+// gateway with its IP, so a rule that denies any pod denies it too.
+const PeerNode = identity.MaxReserved
+
 // GatewayUpdate changes a [GatewayView].
 type GatewayUpdate struct {
 	// Rules come with all Identities, because they need each other's peer IDs.
@@ -117,6 +121,9 @@ func (g *GatewayView) Ingress(c GatewayClient, port uint16) GatewayPermits {
 	if n == identity.Host {
 		peers = []ID{ownNode}
 	}
+	if n == PeerNode {
+		peers = append(peers, Peer{Kind: Stranger}.id())
+	}
 
 	return g.each(func(s *Set) Permit {
 		switch {
@@ -162,6 +169,10 @@ func (g *GatewayView) identityAt(a netip.Addr) identity.Number {
 func (g *GatewayView) peersOf(n identity.Number, a netip.Addr) []ID {
 	if !g.InUse() {
 		return nil
+	}
+
+	if n == PeerNode {
+		n = identity.RemoteNode
 	}
 
 	byIdentity, known := g.identities[n]

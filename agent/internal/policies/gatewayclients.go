@@ -26,16 +26,24 @@ func (e *explainer) withGatewayIngress(tr trace, port uint16) trace {
 		peer.Kind, peer.NodeAddresses = policy.Host, e.addressesOfNode(peer.node.Node)
 	}
 
-	side := e.gatewayIngress(peer.End, tr.leg.origin.Address, port, tr.leg.l7Content())
+	side := e.gatewayIngress(peer, tr.leg.origin.Address, port, tr.leg.l7Content())
 	tr.checks = append(slices.Clip(tr.checks), check{Direction: policy.Ingress, decided: &side})
 	return tr
 }
 
 // gatewayIngress evaluates a connection from peer, which speaks for the address client.
-func (e *explainer) gatewayIngress(peer policy.End, client netip.Addr, port uint16, said *policy.Said) api.PolicySide {
+func (e *explainer) gatewayIngress(peer namedEnd, client netip.Addr, port uint16, said *policy.Said) api.PolicySide {
 	decide := func(policies []*policy.Policy) (s api.PolicySide) {
-		c := policy.Connection{From: peer, To: policy.End{Kind: policy.Gateway}, Protocol: policy.TCP, Port: port, Said: said}
+		c := policy.Connection{From: peer.End, To: policy.End{Kind: policy.Gateway}, Protocol: policy.TCP, Port: port, Said: said}
 		v := policy.Decide(policies, policy.Ingress, &c)
+
+		if peer.Kind == policy.RemoteNode && peer.node.Cluster != e.cluster { // See policy.PeerNode.
+			pod := c
+			pod.From = policy.End{Kind: policy.Stranger, Address: peer.Address}
+			if asPod := policy.Decide(policies, policy.Ingress, &pod); !asPod.Allowed && asPod.Reason == policy.ByRule {
+				v = asPod
+			}
+		}
 
 		deniesPeer := !v.Allowed && v.Reason == policy.ByRule && peer.Kind != policy.World
 		if client != peer.Address && !deniesPeer {
@@ -62,13 +70,13 @@ func (p *Policies) ExplainGatewayClient(
 	e := p.newExplainer(ctx, p.applied.Load(), "")
 	if !peer.IsValid() {
 		unknown := netip.IPv4Unspecified()
-		return e.gatewayIngress(policy.End{Kind: policy.World, Address: unknown, Within: policy.Anywhere(unknown)},
-			unknown, port, said)
+		external := namedEnd{Kind: policy.World, Address: unknown, Within: policy.Anywhere(unknown)}
+		return e.gatewayIngress(external, unknown, port, said)
 	}
 
 	from, _ := e.locate(peer.String(), peer.Is6()) // Any address is valid.
 	if from.Kind == policy.RemoteNode && from.node == e.self() {
 		from.Kind, from.NodeAddresses = policy.Host, e.addressesOfNode(e.node)
 	}
-	return e.gatewayIngress(from.End, client, port, said)
+	return e.gatewayIngress(from, client, port, said)
 }

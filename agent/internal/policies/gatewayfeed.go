@@ -215,6 +215,9 @@ func (f *gatewayFeed) identityOf(v view, clusters []string, prefix netip.Prefix)
 	for _, cluster := range clusters {
 		if row, ok := get(v, v.Addresses, identity.Address{Cluster: cluster, Prefix: prefix}); ok &&
 			(row.Identity != identity.Unknown || !prefix.IsSingleIP()) {
+			if row.Identity == identity.RemoteNode && cluster != v.cluster {
+				return policy.PeerNode, true
+			}
 			return row.Identity, true
 		}
 	}

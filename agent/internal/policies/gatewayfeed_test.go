@@ -3,6 +3,7 @@ package policies
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"net/netip"
 	"sync"
 	"testing"
@@ -119,6 +120,31 @@ func putNodeAddresses(n *testNode) error {
 	txn := n.tables.DB.WriteTxn(n.tables.Addresses)
 	defer txn.Commit()
 	return table.PutNodeAddresses(txn, n.tables, n.config.Node)
+}
+
+func TestPeersPodsCannotPassAsTheirNode(t *testing.T) {
+	onNode(t, func(n *testNode) {
+		const ours, theirs = "172.29.1.12", "172.29.2.11"
+		txn := n.tables.DB.WriteTxn(n.tables.Nodes, n.tables.Addresses)
+		for cluster, address := range map[string]string{"east": ours, "west": theirs} {
+			node := identity.Node{Cluster: cluster, Name: "node2", Address: netip.MustParseAddr(address)}
+			_, err := table.Put(txn, n.tables.Nodes, node, table.Equal)
+			n.must(errors.Join(err, table.PutNodeAddresses(txn, n.tables, node)))
+		}
+		txn.Commit()
+		put(n, n.tables.Peers, table.Peer{Name: "west"})
+		n.pod("west", "foe", "10.2.1.9")
+		p := n.gatewayProxy()
+		defer p.stop()
+
+		const allow = ofGateways + "ingress: [{fromEntities: [cluster-mesh]}]"
+		n.apply(ccnp(allow))
+		p.admits(theirs, theirs, true)
+
+		n.apply(ccnp(allow + ", ingressDeny: [{fromEndpoints: [{matchLabels: {app: foe}}]}]"))
+		p.admits(theirs, theirs, false)
+		p.admits(ours, ours, true)
+	})
 }
 
 func TestForwardedAddressesProveNothing(t *testing.T) {

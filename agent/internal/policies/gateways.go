@@ -70,6 +70,9 @@ func (e *explainer) toGateway(tr trace, g *routing.Gateway, to, owner namedEnd) 
 	for _, node := range nodes {
 		tr = tr.withIngress(node, port)
 	}
+	if node, masqueraded := e.asServerSees(tr.from, owner); masqueraded {
+		tr.from = node
+	}
 	if len(g.SourceRanges) > 0 && !slices.Contains(g.ClusterIPs, owner.Address) &&
 		!routing.Contains(g.SourceRanges, tr.from.Address) {
 		return []trace{tr.rejectedBy("%s is not in the source ranges of %s", tr.from.Address, g.ID)}
@@ -82,6 +85,21 @@ func (e *explainer) toGateway(tr trace, g *routing.Gateway, to, owner namedEnd) 
 	tr.egressChecked = !e.snapshot.selectsGateways()
 	at, _ := e.routes().Frontend(netip.AddrPortFrom(owner.Address, port))
 	return e.byListener(tr, at.Port)
+}
+
+// asServerSees returns the node whose IP a peer's pod has for the servers at a node's IPv4 address.
+func (e *explainer) asServerSees(from, at namedEnd) (node namedEnd, masqueraded bool) {
+	if from.Kind != policy.Pod || from.Cluster == e.cluster || at.Kind != policy.RemoteNode {
+		return node, false
+	}
+
+	theirs, _ := get(e.view, e.Nodes, identity.Node{Cluster: from.node.Cluster, Name: from.node.Node})
+	if !at.Address.Is4() || !theirs.Address.Is4() || theirs.AddressAliased {
+		return node, false
+	}
+
+	node, err := e.locate("node/"+from.node.String(), false)
+	return node, err == nil
 }
 
 // gatewayNodes returns the nodes whose gateway proxy a client may reach.
