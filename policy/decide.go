@@ -217,7 +217,7 @@ func rulesOf(policies []*Policy, subject *End, d Direction) (rules []Cited, isol
 			if !spec.About(subject) {
 				continue
 			}
-			isolates = isolates || spec.Isolates[d]
+			isolates = isolates || spec.Isolates[d] || subject.lacksUsedLabels()
 			for i := range spec.Rules {
 				if r := &spec.Rules[i]; r.Direction == d && (r.Action == Deny || !subject.lacksUsedLabels()) {
 					rules = append(rules, Cited{p, r})

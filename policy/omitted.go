@@ -43,7 +43,7 @@ const (
 const omittedMany = "many"
 
 // OmittedUsed is the value for a pod that has more labels which policies use than an identity
-// holds. Every policy that may select such a pod applies to it, but only with its deny rules.
+// holds. Every policy or guard that may select such a pod isolates it, and no rule allows anything.
 const OmittedUsed = "used"
 
 func (e *End) lacksUsedLabels() bool { return e.Labels[OmittedLabel] == OmittedUsed }

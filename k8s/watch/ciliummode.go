@@ -87,6 +87,8 @@ type ciliumWatch struct {
 	nodeConfigs    map[types.NamespacedName]nodeConfig
 	nodeLabels     labels.Set
 	forbiddenSince time.Time
+
+	nodeConfigsForbidden bool
 }
 
 // FollowCilium makes Run watch Cilium's policy mode, and returns a function that
@@ -97,8 +99,7 @@ func (p *Policies) FollowCilium(changed func()) (mode func() (policy.Mode, bool)
 	return func() (policy.Mode, bool) {
 		p.s.mu.Lock()
 		defer p.s.mu.Unlock()
-		m, listed := p.cilium.mode(time.Now())
-		return m, listed && p.s.nodesListed
+		return p.cilium.mode(time.Now())
 	}
 }
 
@@ -107,7 +108,12 @@ func (w *ciliumWatch) mode(now time.Time) (m policy.Mode, listed bool) {
 	case !w.forbiddenSince.IsZero() && (w.configs == nil || now.Sub(w.forbiddenSince) > forbiddenGrace):
 		return unknownCiliumMode("the agent lacks the RBAC permission to watch the ConfigMap %s, "+
 			"which an upgrade with the CLI or Helm grants", cilium.ConfigName), true
+	case w.nodeConfigs == nil && w.nodeConfigsForbidden:
+		return unknownCiliumMode("the agent lacks the RBAC permission to watch CiliumNodeConfigs, " +
+			"which an upgrade with the CLI or Helm grants"), true
 	case w.configs == nil || w.agents == nil || w.nodeConfigs == nil:
+		return m, false
+	case len(w.nodeConfigs) > 0 && w.nodeLabels == nil:
 		return m, false
 	}
 	var found []policy.Mode

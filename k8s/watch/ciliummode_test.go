@@ -71,6 +71,10 @@ func TestCiliumModeFailsClosed(t *testing.T) {
 	w.noteRequest(nil)
 	run("tenant", true)
 	want(0, "always", "disagree")
+
+	w.nodeConfigs = nil
+	w.nodeConfigsForbidden = true
+	want(0, "always", "CiliumNodeConfigs")
 }
 
 func TestCiliumNodeConfigsTightenTheMode(t *testing.T) {

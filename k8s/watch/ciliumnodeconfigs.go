@@ -8,6 +8,7 @@ import (
 
 	"github.com/cilium/statedb"
 	"golang.org/x/sync/errgroup"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/labels"
@@ -32,6 +33,10 @@ func (w *ciliumWatch) followNodeConfigs(ctx context.Context, tasks *errgroup.Gro
 	from := schema.GroupVersionResource{Group: "cilium.io", Version: "v2", Resource: "ciliumnodeconfigs"}
 	s.followOptional(ctx, tasks, from, kind[*unstructured.Unstructured]{
 		slim: func(o *unstructured.Unstructured) { o.SetManagedFields(nil) },
+		requested: func(err error) {
+			w.nodeConfigsForbidden = apierrors.IsForbidden(err)
+			w.changed()
+		},
 		all: func(_ statedb.WriteTxn, all []*unstructured.Unstructured) error {
 			w.nodeConfigs = map[types.NamespacedName]nodeConfig{}
 			return w.putNodeConfigs(all...)
@@ -57,7 +62,7 @@ func (w *ciliumWatch) putNodeConfigs(all ...*unstructured.Unstructured) error {
 
 func (w *ciliumWatch) setNodeLabels(now labels.Set) {
 	if w.nodeLabels == nil || !labels.Equals(w.nodeLabels, now) {
-		w.nodeLabels = now
+		w.nodeLabels = labels.Merge(now, nil) // It is not nil even without labels.
 		w.changed()
 	}
 }

@@ -265,6 +265,13 @@ func TestPodWithTooManyUsedLabelsFailsClosed(t *testing.T) {
 	if v := policy.Decide(policies, policy.Egress, &c); v.Allowed {
 		t.Errorf("the quarantined pod's egress is allowed: %+v", v)
 	}
+
+	// The identity may also lack the named port that a rule or a guard closes.
+	policies[0].Specs[0].Isolates = [2]bool{}
+	c.From, c.To = c.To, c.From
+	if v := policy.Decide(policies[:1], policy.Ingress, &c); v.Allowed {
+		t.Errorf("a policy that isolates nothing leaves the pod open: %+v", v)
+	}
 }
 
 func TestCrowdedPodKeepsWhatPoliciesUse(t *testing.T) {

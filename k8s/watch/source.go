@@ -199,14 +199,9 @@ type kind[T object] struct {
 	tables bool
 }
 
-// follow starts watching a kind.
-func follow[T object](ctx context.Context, tasks *errgroup.Group, s *Source, client rest.Interface, k kind[T]) {
-	var example T
-	var selected string
-	if k.fields != nil {
-		selected = k.fields.String()
-	}
-	note := func(err error) {
+// noteRequests returns a function that records the outcome of each request.
+func (k kind[T]) noteRequests(s *Source) func(error) {
+	return func(err error) {
 		s.api.noteKind(k.name, err)
 		if k.requested != nil {
 			s.mu.Lock()
@@ -214,6 +209,16 @@ func follow[T object](ctx context.Context, tasks *errgroup.Group, s *Source, cli
 			k.requested(err)
 		}
 	}
+}
+
+// follow starts watching a kind.
+func follow[T object](ctx context.Context, tasks *errgroup.Group, s *Source, client rest.Interface, k kind[T]) {
+	var example T
+	var selected string
+	if k.fields != nil {
+		selected = k.fields.String()
+	}
+	note := k.noteRequests(s)
 	tasks.Go(func() error {
 		watch.Run(ctx, watch.Kind{
 			Name: k.name, Example: example, From: watch.From(client, k.name, k.labels, selected),
@@ -236,7 +241,7 @@ func (s *Source) followOptional(
 		WatchFuncWithContext: client.Watch,
 	}
 
-	note := func(err error) { s.api.noteKind(k.name, err) }
+	note := k.noteRequests(s)
 	tasks.Go(func() error {
 		watch.Run(ctx, watch.Kind{
 			Name: k.name, Example: &unstructured.Unstructured{}, From: from, EmptyIfAbsent: true,
