@@ -287,7 +287,7 @@ func TestRoutedByAddressDualStack(t *testing.T) {
 		b.idleConnection(b.netnsOf(east), b.aliasIn("east", "west", west.Address6)),
 	}
 	b.declarePodCIDRs("east", "west", "172.29.1.0/24", "2001:db8::/32")
-	b.setPodIPs("east", "west", "real")
+	b.setPodIPs("east", "west", "real", "--force") // A VPC's IPv6 CIDR is public.
 	check(b.talkByRealIP)
 	b.waitServed(b.bed.Internals().NodeNS("west", "node1"), east.Address, "east/a")
 	for _, use := range idle {

@@ -34,7 +34,12 @@ func sameRanges(t *testing.T, o testbed.Options) *mesh {
 func (m *mesh) join(to, cluster string, flags ...string) (said string, code int) {
 	m.Helper()
 	token := strings.TrimSpace(m.command(to+"/node1", "sh", "-c", "clustermesh token create --introduce 2>/dev/null"))
-	return run(m.T, m.bed, cluster+"/node1", append([]string{"clustermesh", "connect", token, "--introduce", "-v"}, flags...)...)
+
+	args := append([]string{"clustermesh", "connect", token, "-v"}, flags...)
+	if !slices.Contains(flags, "--introduce=false") {
+		args = append(args, "--introduce")
+	}
+	return run(m.T, m.bed, cluster+"/node1", args...)
 }
 
 func (m *mesh) wantPrinted(said string, parts ...string) {
