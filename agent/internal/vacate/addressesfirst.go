@@ -48,6 +48,8 @@ type AddressesFirst struct {
 var errEntryWaits = fmt.Errorf("%w: its IP's address entry waits for an earlier pod's backends to be removed",
 	reconcile.ErrNotYet)
 
+var errBackendLeft = fmt.Errorf("%w: its backend has just been removed", reconcile.ErrNotYet)
+
 func (w AddressesFirst) Update(ctx context.Context, target lb.Target) error {
 	prefix := netip.PrefixFrom(target.Address, target.Address.BitLen())
 	if err := w.awaitRow(ctx, identity.Address{Cluster: target.Cluster, Prefix: prefix}); err != nil {
@@ -59,7 +61,26 @@ func (w AddressesFirst) Update(ctx context.Context, target lb.Target) error {
 	if w.Guard.withholds(prefix) && !w.Programmed(target) {
 		return errEntryWaits
 	}
+
+	// The entry of a pod that is gone already may never be programmed.
+	if w.Guard.mayBeObsolete(target) && !w.Programmed(target) {
+		w.Guard.requestFlush()
+		return errBackendLeft
+	}
 	return nil
+}
+
+// mayBeObsolete reports whether a target's backend has left the tables since the last flush,
+// which would have removed the target too.
+func (g *Guard) mayBeObsolete(target lb.Target) bool {
+	// A weighted share and a local redirect have no backends under their port's name.
+	if target.Copies > 0 || target.Cluster == "" || g.isFlushed() {
+		return false
+	}
+
+	t := g.cfg.Tables
+	backend := lb.Backend{Service: target.Port.Service, Cluster: target.Cluster, Address: target.Address}
+	return len(t.BackendsAt(t.DB.ReadTxn(), backend)) == 0
 }
 
 // awaitRow returns once the reconciler of addresses has passed a row to the guard.

@@ -79,6 +79,8 @@ type Guard struct {
 	wake chan struct{}
 	// flushed is the tables' count of removed backends as of the last Flush.
 	flushed atomic.Uint64
+	// flushRequested makes Run flush even if no change waits.
+	flushRequested atomic.Bool
 
 	// mu is held while the address map is written.
 	mu   sync.Mutex
@@ -227,6 +229,11 @@ func (g *Guard) isFlushed() bool {
 	return t.RemovedBackends(t.DB.ReadTxn()) <= g.flushed.Load()
 }
 
+func (g *Guard) requestFlush() {
+	g.flushRequested.Store(true)
+	wait.Notify(g.wake)
+}
+
 // flush follows the tables to the kernel and the proxies. It returns a snapshot from before
 // that, and whether all proxies are current.
 func (g *Guard) flush(ctx context.Context, prune bool) (before statedb.ReadTxn, current bool, _ error) {
@@ -278,7 +285,8 @@ func (g *Guard) release(ctx context.Context) (remain bool, _ error) {
 	due := maps.Clone(g.held)
 	prune := g.prune
 	g.mu.Unlock()
-	if len(due) == 0 && prune == nil {
+	requested := g.flushRequested.Swap(false)
+	if len(due) == 0 && prune == nil && !requested {
 		return false, nil
 	}
 
