@@ -44,7 +44,7 @@ type reservation struct {
 	revision int64
 	// tablesOnly is true if only the tables show a service with the address. Either
 	// etcd lost the reservation or the service was just deleted, so the address
-	// is given out only on explicit request.
+	// goes to another service only on explicit request.
 	tablesOnly bool
 }
 
@@ -214,6 +214,10 @@ func (p *plan) reserve(service lb.Service, family lb.Family, ip netip.Addr) (net
 // allocate returns a free address from the cluster's CIDR for a family, which
 // must exist.
 func (p *plan) allocate(service lb.Service, family lb.Family) (netip.Addr, error) {
+	if ip, found := p.formerIP(service.Name, family); found {
+		return ip, nil
+	}
+
 	i := slices.IndexFunc(p.Cluster.ServiceCIDRs, func(r netip.Prefix) bool {
 		return lb.FamilyOf(r.Addr()) == family
 	})
@@ -226,6 +230,23 @@ func (p *plan) allocate(service lb.Service, family lb.Family) (netip.Addr, error
 			service.Name, err)
 	}
 	return ip, nil
+}
+
+// formerIP returns the address that a service still has in the tables, after etcd has lost it.
+// Clients go on using that address, and a new access control would not cover it.
+func (p *plan) formerIP(name lb.Name, family lb.Family) (netip.Addr, bool) {
+	own := lb.ServiceView{Declared: p.Tables.ServicesNamed(p.Tables.DB.ReadTxn(), name)}.Of(p.Cluster.Name)
+	if own == nil {
+		return netip.Addr{}, false
+	}
+
+	for _, ip := range own.ClusterIPs {
+		r := p.used[ip]
+		if lb.FamilyOf(ip) == family && r.tablesOnly && r.owner == name.String() && p.Guard(p.Cluster.Name, ip) == "" {
+			return ip, true
+		}
+	}
+	return netip.Addr{}, false
 }
 
 // checkIP returns an error if a service cannot have the address that it
