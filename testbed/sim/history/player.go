@@ -257,7 +257,7 @@ func (p *player) recover() error {
 	if err := p.pass(recoveryTime); err != nil {
 		return err
 	}
-	if err := p.each(p.giveUpPolicies); err != nil {
+	if err := p.each(p.giveUpLost); err != nil {
 		return err
 	}
 	if err := p.awaitAgreement(0); err != nil {
@@ -286,11 +286,19 @@ func (p *player) recover() error {
 	return p.checkServed()
 }
 
-// giveUpPolicies removes a node's files, as status advises if no copy of the policies is left.
-// Until then, no pod starts on the node.
-func (p *player) giveUpPolicies(n *nodeModel) error {
+// giveUpLost removes a node's files, as status advises if no copy of the policies or of the
+// gateway objects is left. Until then, the node starts no pod, or takes no gateway object.
+func (p *player) giveUpLost(n *nodeModel) error {
+	if err := p.giveUp(n, "policies.json", Policy, Consent); err != nil {
+		return err
+	}
+	return p.giveUp(n, "gateway-objects.json", Control)
+}
+
+// giveUp does nothing if the node must know a decision of one of the kinds.
+func (p *player) giveUp(n *nodeModel, file string, held ...Kind) error {
 	for fact, known := range n.memory {
-		if known != 0 && (fact.Kind == Policy || fact.Kind == Consent) {
+		if known != 0 && slices.Contains(held, fact.Kind) {
 			return nil
 		}
 	}
@@ -299,7 +307,7 @@ func (p *player) giveUpPolicies(n *nodeModel) error {
 	if err != nil {
 		return fmt.Errorf("status of %s: %w", n.Node, err)
 	}
-	files := filepath.Join(p.world.StateDir(n.Node), "policies.json*")
+	files := filepath.Join(p.world.StateDir(n.Node), file+"*")
 	if !slices.ContainsFunc(status.Problems, func(text string) bool { return strings.Contains(text, "remove "+files) }) {
 		return nil
 	}
