@@ -24,6 +24,7 @@ import (
 
 	"causeway/internal/dev/testenv"
 	"causeway/internal/l4"
+	"causeway/internal/wait"
 	"causeway/lb"
 	"causeway/lb/l7/exchange"
 	"causeway/lb/l7/internal/balance"
@@ -177,6 +178,13 @@ func (r *rig) serve(ctx context.Context, tcp *net.TCPConn) {
 	}
 	r.mu.Unlock()
 	defer func() { client.Conn.Close() }()
+
+	// A proxy that drains leaves new connections to its successor.
+	env := r.env
+	if wait.IsClosed(r.drain) {
+		env = &exchange.Env{Dial: env.Dial, Observer: r, Limits: env.Limits, Log: env.Log}
+	}
+
 	if r.client.tls {
 		secure := transport.Server(tcp, nil, r.client.config())
 		client.Conn = secure
@@ -184,7 +192,7 @@ func (r *rig) serve(ctx context.Context, tcp *net.TCPConn) {
 			return
 		}
 	}
-	for Serve(ctx, r.env, client, r.client.http2) {
+	for Serve(ctx, env, client, r.client.http2) {
 		r.parked.Add(1)
 		since := time.Now()
 		stop := context.AfterFunc(ctx, func() { tcp.Close() })
