@@ -46,6 +46,8 @@ type servicesPart struct {
 
 	balancer *services.Deriver
 	declarer *services.Declarer
+
+	entriesWait vacate.EntriesWait
 }
 
 func (p *servicesPart) Start(ctx context.Context, r *runner) error {
@@ -74,6 +76,7 @@ func (p *servicesPart) derive(_ context.Context, r *runner) error {
 		Kubernetes: p.cfg.Kubernetes.Enabled(),
 	}
 
+	r.problems.Register(p.entriesWait.Problems)
 	r.Go(func(ctx context.Context) error {
 		if err := p.awaitSources(ctx); err != nil || ctx.Err() != nil {
 			return err
@@ -90,6 +93,8 @@ func (p *servicesPart) awaitSources(ctx context.Context) error {
 	await := func(ctx context.Context) {
 		p.gatewayRows.Await(ctx)
 		if p.cfg.Kubernetes.Enabled() {
+			p.entriesWait.Begin()
+			defer p.entriesWait.End()
 			awaitAddresses(ctx, p.channels, p.own)
 		}
 	}

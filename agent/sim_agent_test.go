@@ -123,7 +123,10 @@ func (a *simAgent) wire(r *runner) {
 	start(r, simPart(services.derive))
 	balancer := services.balancer
 	a.identities = start(r, &identitiesPart{cfg: cfg, log: log, tables: tables, store: store, clusterID: m.id})
-	start(r, &boundariesPart{cfg: cfg, tables: tables, channels: channels, node: node.info, balancer: balancer})
+	start(r, &boundariesPart{
+		cfg: cfg, log: log, clock: clock, tables: tables, store: store, channels: channels, node: node.info,
+		balancer: balancer, declarer: services.declarer,
+	})
 	clusterDrain := start(r, &clusterDrainPart{
 		cfg: cfg, log: log, clock: clock, tables: tables, store: store, channels: channels, balancer: balancer,
 	})
@@ -170,7 +173,7 @@ func (a *simAgent) wire(r *runner) {
 	start(r, simPart(a.startPeers))
 	start(r, &clusterDrainAPIPart{drainer: clusterDrain.drainer, peers: a.peers.watches})
 
-	a.vacate = &vacatePart{log: log, tables: tables, channels: channels, own: node.own, balancer: balancer}
+	a.vacate = &vacatePart{cfg: cfg, log: log, tables: tables, channels: channels, own: node.own, balancer: balancer}
 	start(r, simPart(a.startReconcilers))
 	start(r, simPart(func(_ context.Context, r *runner) error { return a.startAPI(r, services.declarer) }))
 }

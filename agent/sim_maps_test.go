@@ -111,6 +111,13 @@ func (m simAddresses) Has(p netip.Prefix) bool {
 	return has
 }
 
+func (m simAddresses) HasOnlyCIDR(ip netip.Addr) bool {
+	m.kernel.mu.Lock()
+	defer m.kernel.mu.Unlock()
+	entry, known := m.kernel.lookUp(ip)
+	return known && !entry.Prefix.IsSingleIP() && !entry.Local
+}
+
 // simTargets stands in for datapath.TargetMap.
 type simTargets struct {
 	*simMap[lb.TargetKey, lb.Target]

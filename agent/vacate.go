@@ -22,6 +22,7 @@ import (
 // connections to its former one.
 type vacatePart struct {
 	noClose
+	cfg            Config
 	log            *slog.Logger
 	tables         *table.Tables
 	channels       *peers.Channels
@@ -52,7 +53,7 @@ func (p *vacatePart) protect(r *runner, addresses vacate.AddressMap, inherited v
 
 	p.guard = vacate.New(vacate.Config{
 		Tables: p.tables, Addresses: addresses, Inherited: inherited, Flush: p.flush, Log: p.log,
-		Proxies: p.proxies, Fences: p.fences, Derived: p.channels.IsUsable,
+		Proxies: p.proxies, Fences: p.fences, Derived: p.channels.IsUsable, Chained: p.cfg.Cluster.Chained,
 	})
 	r.Go(p.guard.Run)
 }

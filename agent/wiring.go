@@ -110,7 +110,8 @@ func wire(r *runner, cfg Config, log *slog.Logger, clock wallclock.Clock, tables
 		cfg: cfg, log: log, tables: tables, store: etcd.client, clusterID: clusterID.id,
 	})
 	start(r, &boundariesPart{
-		cfg: cfg, tables: tables, channels: stores.channels, node: node.info, balancer: services.balancer,
+		cfg: cfg, log: log, clock: clock, tables: tables, store: etcd.client, channels: stores.channels, node: node.info,
+		balancer: services.balancer, declarer: services.declarer,
 	})
 	clusterDrain := start(r, &clusterDrainPart{
 		cfg: cfg, log: log, clock: clock, tables: tables, store: etcd.client, channels: stores.channels,
@@ -331,7 +332,7 @@ func wire(r *runner, cfg Config, log *slog.Logger, clock wallclock.Clock, tables
 		handoverUnfinished: handover.unfinished,
 	})
 	vacate := start(r, &vacatePart{
-		log: log, tables: tables, channels: stores.channels, bpf: datapath.bpf, own: node.own,
+		cfg: cfg, log: log, tables: tables, channels: stores.channels, bpf: datapath.bpf, own: node.own,
 		balancer: services.balancer, awaitVacated: &pods.awaitVacated, gatewayProxies: gatewayProxy.proxies,
 		podProxies: l7Proxy.proxies,
 	})

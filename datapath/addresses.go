@@ -143,6 +143,15 @@ func (m *AddressMap) Has(p netip.Prefix) bool {
 	return ok && uint32(value.PrefixLen) == key.PrefixLen
 }
 
+// HasOnlyCIDR reports whether an IP has no entry, but is in that of another node's CIDR.
+func (m *AddressMap) HasOnlyCIDR(ip netip.Addr) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	key := toPrefixKey(netip.PrefixFrom(ip, ip.BitLen()))
+	value, ok, _ := m.t.get(key) // A write reports the error.
+	return ok && uint32(value.PrefixLen) < key.PrefixLen && value.Kind == uint8(bpfAddressKindADDRESS_REMOTE)
+}
+
 // Inherits reports whether a prefix may have an entry from the previous agent that no
 // Update has confirmed.
 func (m *AddressMap) Inherits(p netip.Prefix) bool {

@@ -4,6 +4,7 @@
 package lb
 
 import (
+	"cmp"
 	"iter"
 	"net/netip"
 	"slices"
@@ -313,8 +314,13 @@ type Target struct {
 	// Copies is the number of slots that the target has in the datapath, which
 	// weights it. 0 means 1.
 	Copies uint16 `json:"copies,omitempty"`
+	// Origin is the backend's Service, if the target is a weighted share of another port.
+	Origin Name `json:"-"`
 	// Proximity is set if the service's trafficDistribution prefers the backend.
 	Proximity Near `json:"proximity,omitempty"`
 	// Hinted describes how the backend's hints apply to this node.
 	Hinted Hinted `json:"-"`
 }
+
+// Source returns the Service that lists the target's backend.
+func (t Target) Source() Name { return cmp.Or(t.Origin, t.Port.Service) }

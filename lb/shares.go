@@ -56,7 +56,7 @@ func WeightedTargets(port PortKey, shares []Share) []Target {
 			if j < slots%len(targets) {
 				copies++
 			}
-			t.Port = port
+			t = t.sharedWith(port)
 			t.Quarantined = false
 			t.Copies = byKey[t.TargetKey].Copies + uint16(copies)
 			byKey[t.TargetKey] = t
@@ -65,7 +65,7 @@ func WeightedTargets(port PortKey, shares []Share) []Target {
 
 	for _, s := range shares {
 		for _, t := range s.Targets {
-			t.Port = port
+			t = t.sharedWith(port)
 			if _, used := byKey[t.TargetKey]; t.Quarantined && !used {
 				byKey[t.TargetKey] = t
 			}
@@ -75,6 +75,12 @@ func WeightedTargets(port PortKey, shares []Share) []Target {
 	return slices.SortedFunc(maps.Values(byKey), func(a, b Target) int {
 		return cmp.Or(a.Address.Compare(b.Address), cmp.Compare(a.Number, b.Number))
 	})
+}
+
+func (t Target) sharedWith(port PortKey) Target {
+	t.Origin = t.Port.Service
+	t.Port = port
+	return t
 }
 
 func rejecting(family Family) Target {

@@ -1,6 +1,6 @@
 // Package boundary has the parts of causeway.io/only-clusters that go beyond one
-// Service's targets: the boundaries of the previous agent, routes from one Service
-// to another, and problems for status.
+// Service's targets: the boundaries of the previous agent, those that must outlive etcd,
+// routes from one Service to another, and problems for status.
 //
 // It reads the tables, and must not write them.
 package boundary
@@ -28,6 +28,9 @@ type Memory struct {
 	inUse, inherited map[lb.Name]lb.ClusterSelector
 	localIsCurrent   bool
 	unsaved          bool
+	// decided is from Decisions. It may be incomplete if unknown is true.
+	decided map[lb.Name]lb.ClusterSelector
+	unknown bool
 }
 
 // Restore reads the previous agent's selectors. localIsCurrent means that this
@@ -43,11 +46,22 @@ func (m *Memory) Restore(file string, localIsCurrent bool) error {
 		return err
 	}
 	for key, selector := range saved {
-		namespace, name, _ := strings.Cut(key, "/")
-		m.inherited[lb.Name{Namespace: namespace, Name: name}] = selector
+		m.inherited[nameOf(key)] = selector
 	}
 	m.inUse = maps.Clone(m.inherited)
 	return nil
+}
+
+func nameOf(key string) lb.Name {
+	namespace, name, _ := strings.Cut(key, "/")
+	return lb.Name{Namespace: namespace, Name: name}
+}
+
+func (m *Memory) setDecided(selectors map[lb.Name]lb.ClusterSelector, unknown bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.decided = selectors
+	m.unknown = unknown
 }
 
 // Release drops the previous agent's selectors, once the Services are known.
@@ -62,10 +76,14 @@ func (m *Memory) Selector(name lb.Name, view *lb.ServiceView) lb.ClusterSelector
 	declared := lb.SelectorFor(view.Self, view.Declared)
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.localIsCurrent && view.Of(view.Self) != nil {
+
+	switch local := view.Of(view.Self); {
+	case local != nil && m.localIsCurrent:
 		return declared
+	case local == nil && m.unknown && len(view.Declared) > 0:
+		return lb.NoClusters
 	}
-	return declared.And(m.inherited[name])
+	return declared.And(m.inherited[name]).And(m.decided[name])
 }
 
 // Set notes the selector with which a Service was derived.
@@ -89,7 +107,14 @@ func (m *Memory) Set(name lb.Name, s lb.ClusterSelector) {
 func (m *Memory) Services() []lb.Name {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return slices.Collect(maps.Keys(m.inUse))
+
+	names := slices.Collect(maps.Keys(m.inUse))
+	for name := range m.decided {
+		if m.inUse[name] == "" {
+			names = append(names, name)
+		}
+	}
+	return names
 }
 
 // Save writes any changes.

@@ -25,6 +25,8 @@ type plan struct {
 
 	results []api.ServiceResult
 	applied []lb.Service
+	// boundaries has those of the applied and the deleted Services.
+	boundaries map[lb.Name]lb.ClusterSelector
 	// done has the actions that earlier attempts have committed. It may be nil.
 	done map[resultKey]string
 	// entries has the Services that were read from etcd, by key. isListed means that it has all.
@@ -112,6 +114,7 @@ func (p *plan) remove(ctx context.Context, name lb.Name) error {
 	}
 
 	p.release(name, nil)
+	p.decide(name, "")
 	p.finishWrite(name, entry, kvstore.Op{Kind: kvstore.OpDelete, Key: entry.Key})
 	return nil
 }

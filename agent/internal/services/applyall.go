@@ -120,6 +120,7 @@ func (p *plan) declare(ctx context.Context, d manifest.Declaration) error {
 	result, err := p.add(ctx, d)
 	p.report(result)
 	p.applied = append(p.applied, d.Service)
+	p.decide(d.Name, lb.OnlyClusters(d.Annotations))
 	return err
 }
 
@@ -214,7 +215,15 @@ func (p *plan) commit(ctx context.Context) error {
 		}
 		pending = pending[count:]
 	}
-	return nil
+	return p.Boundaries.Record(ctx, p.boundaries)
+}
+
+// decide notes the boundary that a command gives a Service.
+func (p *plan) decide(name lb.Name, selector lb.ClusterSelector) {
+	if p.boundaries == nil {
+		p.boundaries = map[lb.Name]lb.ClusterSelector{}
+	}
+	p.boundaries[name] = selector
 }
 
 // merge joins as many of the first writes as fit one transaction.

@@ -13,8 +13,11 @@ func (b *Deriver) Boundaries() *boundary.Memory { return &b.views.boundaries }
 // ReleaseBoundaries stops applying those of the previous agent. It never blocks.
 func (b *Deriver) ReleaseBoundaries() {
 	b.views.boundaries.Release()
-	wait.Notify(b.recheckBounded)
+	b.RecheckBoundaries()
 }
+
+// RecheckBoundaries schedules re-evaluation of the services that have a boundary. It never blocks.
+func (b *Deriver) RecheckBoundaries() { wait.Notify(b.recheckBounded) }
 
 // markBounded marks the services that have a boundary as dirty.
 func (b *Deriver) markBounded(statedb.ReadTxn) error {

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"causeway/agent/internal/boundary"
 	"causeway/clustermesh/table"
 	"causeway/identity"
 	"causeway/k8s/manifest"
@@ -39,6 +40,8 @@ type Declarer struct {
 	Refusals *table.Refusals
 	// Kubernetes is true if services can be declared only through Kubernetes.
 	Kubernetes bool
+	// Boundaries is nil with Kubernetes.
+	Boundaries *boundary.Decisions
 }
 
 // Change applies or deletes the Services and ServiceExports in manifests. If any is rejected,

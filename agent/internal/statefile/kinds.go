@@ -4,10 +4,11 @@ package statefile
 // docs/develop/formats.md#saved-state has these, and the keys and markers that other packages read.
 var kinds = map[string]kind{
 	// Decisions.
-	"policies.json":        {wait, "pods wait for the policies in etcd"},
-	"gateway-objects.json": {wait, "gateway changes wait for the objects in etcd"},
-	"cluster-drain.json":   {ignore, "etcd decides whether the cluster is drained"},
-	"host-services.json":   {stop, "remove it, and repeat clustermesh service expose"},
+	"policies.json":           {wait, "pods wait for the policies in etcd"},
+	"gateway-objects.json":    {wait, "gateway changes wait for the objects in etcd"},
+	"decided-boundaries.json": {wait, "the Services that only peers declare wait for the boundaries in etcd"},
+	"cluster-drain.json":      {ignore, "etcd decides whether the cluster is drained"},
+	"host-services.json":      {stop, "remove it, and repeat clustermesh service expose"},
 	"peers/_intent/intent.json": {
 		ignore, "the scopes and disconnects come from the saved peers, etcd and the other nodes",
 	},

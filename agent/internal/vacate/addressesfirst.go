@@ -5,37 +5,12 @@ import (
 	"fmt"
 	"iter"
 	"net/netip"
-	"time"
 
 	"causeway/clustermesh/reconcile"
 	"causeway/clustermesh/table"
 	"causeway/identity"
-	"causeway/internal/wait"
 	"causeway/lb"
 )
-
-const (
-	// entriesTimeout is how long AwaitEntries waits, and entriesPoll how often it checks.
-	entriesTimeout = 30 * time.Second
-	entriesPoll    = 10 * time.Millisecond
-)
-
-// AwaitEntries must precede the first targets from EndpointSlices. Without the address
-// entries a stale backend would count, and take the identity of the next pod at its IP from
-// the previous agent's map. It waits until loaded reports true for the entries of the
-// cluster's other nodes, and until afterOwn calls back for this node's.
-func AwaitEntries(ctx context.Context, loaded func() bool, afterOwn func(context.Context, func())) {
-	ctx, cancel := context.WithTimeout(ctx, entriesTimeout)
-	defer cancel()
-	for !loaded() {
-		if !wait.Sleep(ctx, entriesPoll) {
-			return
-		}
-	}
-
-	afterOwn(ctx, cancel)
-	<-ctx.Done()
-}
 
 // AddressesFirst delays programming a target until its address entry, if it has one, is
 // programmed. If the agent died in between, no receiver could check the target's pod.
@@ -50,10 +25,18 @@ var errEntryWaits = fmt.Errorf("%w: its IP's address entry waits for an earlier 
 
 var errBackendLeft = fmt.Errorf("%w: its backend has just been removed", reconcile.ErrNotYet)
 
+var errNoEntry = fmt.Errorf("%w: its node has not published a pod at this IP", reconcile.ErrNotYet)
+
 func (w AddressesFirst) Update(ctx context.Context, target lb.Target) error {
 	prefix := netip.PrefixFrom(target.Address, target.Address.BitLen())
-	if err := w.awaitRow(ctx, identity.Address{Cluster: target.Cluster, Prefix: prefix}); err != nil {
+	hasEntry, err := w.awaitRow(ctx, identity.Address{Cluster: target.Cluster, Prefix: prefix})
+	if err != nil {
 		return err
+	}
+
+	// A connection would be accepted by any pod that has the IP, now or later.
+	if !hasEntry && w.Guard.matchesAnyPod(target) && !w.Programmed(target) {
+		return errNoEntry
 	}
 
 	// A connection would name the earlier pod's identity, and such a pod may have the IP again.
@@ -73,32 +56,40 @@ func (w AddressesFirst) Update(ctx context.Context, target lb.Target) error {
 // mayBeObsolete reports whether a target's backend has left the tables since the last flush,
 // which would have removed the target too.
 func (g *Guard) mayBeObsolete(target lb.Target) bool {
-	// A weighted share and a local redirect have no backends under their port's name.
-	if target.Copies > 0 || target.Cluster == "" || g.isFlushed() {
+	// A local redirect has no backends under its name, and the share that is rejected has none at all.
+	_, redirect := lb.RedirectPolicy(target.Port.Service)
+	if redirect || target.Address.IsUnspecified() || g.isFlushed() {
 		return false
 	}
-
-	t := g.cfg.Tables
-	backend := lb.Backend{Service: target.Port.Service, Cluster: target.Cluster, Address: target.Address}
-	return len(t.BackendsAt(t.DB.ReadTxn(), backend)) == 0
+	return len(g.backendsOf(g.cfg.Tables.DB.ReadTxn(), target)) == 0
 }
 
-// awaitRow returns once the reconciler of addresses has passed a row to the guard.
-func (w AddressesFirst) awaitRow(ctx context.Context, a identity.Address) error {
+// matchesAnyPod reports whether a target lacks an entry that it needs, and the kernel has one
+// for its node's CIDR, as the previous agent may have left it.
+func (g *Guard) matchesAnyPod(target lb.Target) bool {
+	return g.cfg.Addresses.HasOnlyCIDR(target.Address) && g.needsEntry(g.cfg.Tables.DB.ReadTxn(), target)
+}
+
+// awaitRow returns once the reconciler of addresses has passed a row to the guard. It reports
+// whether there is such a row, and the guard has accepted it.
+func (w AddressesFirst) awaitRow(ctx context.Context, a identity.Address) (accepted bool, _ error) {
 	t := w.Guard.cfg.Tables
 	key := t.Addresses.ByKey(t.Addresses.Key(a))
 	for {
 		answers := t.Addresses.Answers()
 		row, _, changed, ok := t.Addresses.GetWatch(t.DB.ReadTxn(), key)
-		if !ok || row.Status().Kind != table.Pending {
-			return nil
+		if !ok {
+			return false, nil
+		}
+		if kind := row.Status().Kind; kind != table.Pending {
+			return kind == table.Done, nil
 		}
 
 		select {
 		case <-answers:
 		case <-changed:
 		case <-ctx.Done():
-			return ctx.Err()
+			return false, ctx.Err()
 		}
 	}
 }

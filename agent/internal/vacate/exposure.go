@@ -25,7 +25,7 @@ func (g *Guard) exposesBackend(a identity.Address) bool {
 	read := g.cfg.Tables.DB.ReadTxn()
 	stale := g.staleIPs(read, a)
 	remains := len(stale) > 0 && (!g.isFlushed() || slices.ContainsFunc(stale, g.cfg.Inherited.InheritedAt))
-	return remains || g.awaitsCensus(read, a) || len(g.unreachedIPs(a.Prefix)) > 0
+	return remains || g.awaitsCensus(read, a, true) || len(g.unreachedIPs(a.Prefix)) > 0
 }
 
 // unreachedIPs returns the IPs of the previous agent's backends in a prefix that has no entry
@@ -67,8 +67,9 @@ func (g *Guard) staleIPs(read statedb.ReadTxn, a identity.Address) (ips []netip.
 }
 
 // awaitsCensus reports whether a node's CIDR, whose entry matches any pod, has a target
-// whose own entry the node may still be about to publish.
-func (g *Guard) awaitsCensus(read statedb.ReadTxn, cidr identity.Address) bool {
+// whose own entry the node may still be about to publish. With patient, that includes
+// the targets that are not derived yet.
+func (g *Guard) awaitsCensus(read statedb.ReadTxn, cidr identity.Address, patient bool) bool {
 	if cidr.Prefix.IsSingleIP() {
 		return false
 	}
@@ -79,13 +80,26 @@ func (g *Guard) awaitsCensus(read statedb.ReadTxn, cidr identity.Address) bool {
 	}
 
 	// Until then, the kernel may have targets that the table lacks.
-	if !g.cfg.Derived(cidr.ClusterID) {
+	if patient && !g.cfg.Derived(cidr.ClusterID) {
 		return true
 	}
 	return slices.ContainsFunc(t.TargetsAt(read, node), func(row *table.Row[lb.Target]) bool {
 		ip := row.Object.Address
 		key := t.Addresses.Key(identity.Address{Cluster: cidr.Cluster, Prefix: netip.PrefixFrom(ip, ip.BitLen())})
 		_, _, has := t.Addresses.Get(read, t.Addresses.ByKey(key))
-		return !has && cidr.Prefix.Contains(ip)
+		return !has && cidr.Prefix.Contains(ip) && (patient || g.needsEntry(read, row.Object))
 	})
+}
+
+// needsEntry reports whether a target is a pod that is served only with an address entry.
+// In chained mode, this cluster's pods may run without being attached.
+func (g *Guard) needsEntry(read statedb.ReadTxn, target lb.Target) bool {
+	if target.Local && g.cfg.Chained {
+		return false
+	}
+	return slices.ContainsFunc(g.backendsOf(read, target), func(b lb.Backend) bool { return b.Endpoint != "" })
+}
+
+func (g *Guard) backendsOf(read statedb.ReadTxn, target lb.Target) []lb.Backend {
+	return g.cfg.Tables.BackendsAt(read, lb.Backend{Service: target.Source(), Cluster: target.Cluster, Address: target.Address})
 }

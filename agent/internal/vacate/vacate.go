@@ -47,6 +47,8 @@ type AddressMap interface {
 	Displaces(netip.Prefix, identity.Number) bool
 	// Has reports whether exactly this prefix has an entry.
 	Has(netip.Prefix) bool
+	// HasOnlyCIDR reports whether an IP has no entry, but is in that of another node's CIDR.
+	HasOnlyCIDR(netip.Addr) bool
 }
 
 // Inherited is the kernel's backends from the previous agent that no row has confirmed.
@@ -69,6 +71,8 @@ type Config struct {
 	Fences  Fences
 	// Derived reports whether a cluster's targets are all in the tables.
 	Derived func(identity.ClusterID) bool
+	// Chained is true if another plugin networks this cluster's pods.
+	Chained bool
 	Log     *slog.Logger
 }
 
@@ -314,7 +318,7 @@ func (g *Guard) apply(ctx context.Context, c *change, before statedb.ReadTxn, pr
 	patient := time.Since(c.since) < deriveTimeout
 	ips := []netip.Addr{c.Prefix.Addr()}
 	if !c.Prefix.IsSingleIP() {
-		if patient && (g.awaitsCensus(before, c.Address) || g.awaitsCensus(g.cfg.Tables.DB.ReadTxn(), c.Address)) {
+		if g.awaitsCensus(before, c.Address, patient) || g.awaitsCensus(g.cfg.Tables.DB.ReadTxn(), c.Address, patient) {
 			return nil
 		}
 		ips = append(g.staleIPs(before, c.Address), g.unreachedIPs(c.Prefix)...)

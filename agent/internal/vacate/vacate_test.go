@@ -33,8 +33,8 @@ type node struct {
 	tables *table.Tables
 	guard  *Guard
 
-	identity                                  atomic.Uint32
-	inherited, behind, stuck, fenced, derived atomic.Bool
+	identity                                           atomic.Uint32
+	inherited, behind, stuck, fenced, derived, hasCIDR atomic.Bool
 	// unblock lets flushes return.
 	unblock func()
 }
@@ -59,7 +59,11 @@ func start(t *testing.T) *node {
 }
 
 func (n *node) Update(_ context.Context, a identity.Address) error {
-	n.identity.Store(uint32(a.Identity))
+	if a.Prefix.IsSingleIP() {
+		n.identity.Store(uint32(a.Identity))
+	} else {
+		n.hasCIDR.Store(true)
+	}
 	return nil
 }
 
@@ -78,6 +82,8 @@ func (n *node) Displaces(_ netip.Prefix, id identity.Number) bool {
 }
 
 func (n *node) Has(netip.Prefix) bool { return n.identity.Load() != 0 }
+
+func (n *node) HasOnlyCIDR(netip.Addr) bool { return n.hasCIDR.Load() && n.identity.Load() == 0 }
 
 func (n *node) InheritedIn(netip.Prefix) []netip.Addr { return nil }
 
@@ -119,6 +125,12 @@ func (n *node) removeBackend() {
 	txn := n.tables.DB.WriteTxn(n.tables.Backends)
 	_ = table.RemoveBackend(txn, n.tables, backend)
 	txn.Commit()
+}
+
+// admits reports whether a target that the kernel lacks may be programmed.
+func (n *node) admits(target lb.Target) bool {
+	first := AddressesFirst{n.guard, func(lb.Target) bool { return false }}
+	return first.Update(n.Context(), target) == nil
 }
 
 func (n *node) expect(when string, want identity.Number) {
@@ -379,6 +391,59 @@ func TestOnlyANewTargetWaitsForAHeldEntry(t *testing.T) {
 		n.expect("after the flush", newPod)
 		if !passes(false) {
 			t.Error("a new target still fails")
+		}
+	})
+}
+
+func targetOf(b lb.Backend) lb.Target {
+	return lb.Target{Port: lb.PortKey{Service: b.Service}, Cluster: b.Cluster, Node: b.Node, Address: b.Address, Local: true}
+}
+
+func TestAPodWithoutAnEntryIsNotReachedThroughItsCIDR(t *testing.T) {
+	for name, c := range map[string]struct {
+		pod              string
+		chained, reached bool
+	}{
+		"a pod":                    {pod: "shop/cart"},
+		"a pod of a chained node":  {pod: "shop/cart", chained: true, reached: true},
+		"a backend that is no pod": {reached: true},
+	} {
+		bubble.Test(t, func(t *testing.T) {
+			listed := backend
+			listed.Endpoint = c.pod
+			n := start(t)
+			n.guard.cfg.Chained = c.chained
+			n.unblock()
+			n.identity.Store(0)
+			tabletest.Put(t, n.tables, n.tables.Backends, listed)
+			tabletest.Put(t, n.tables, n.tables.Targets, targetOf(listed))
+
+			cidr := identity.Address{Cluster: "east", ClusterID: 1, Node: listed.Node, Prefix: netip.MustParsePrefix("10.1.1.0/24")}
+			_ = n.guard.Update(t.Context(), cidr)
+			time.Sleep(2 * deriveTimeout)
+			if n.hasCIDR.Load() != c.reached {
+				t.Errorf("beside %s, the CIDR is written: %t", name, !c.reached)
+			}
+
+			n.hasCIDR.Store(true)
+			if n.admits(targetOf(listed)) != c.reached {
+				t.Errorf("beside the CIDR, %s is written: %t", name, !c.reached)
+			}
+		})
+	}
+}
+
+func TestAShareIsNotProgrammedAfterItsBackendLeft(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		n := start(t)
+		port := lb.PortKey{Service: lb.Name{Namespace: "edge", Name: "gateway"}}
+		stays := tabletest.Backend("east", 1, "10.1.1.6")
+		shares := lb.WeightedTargets(port, []lb.Share{{Weight: 1, Targets: []lb.Target{targetOf(backend), targetOf(stays)}}})
+		tabletest.Put(t, n.tables, n.tables.Backends, stays)
+		n.removeBackend()
+
+		if n.admits(shares[0]) || !n.admits(shares[1]) {
+			t.Errorf("programmed: the share that left: %t, and the other: %t", n.admits(shares[0]), n.admits(shares[1]))
 		}
 	})
 }

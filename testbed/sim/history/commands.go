@@ -226,7 +226,7 @@ func restore(ctx context.Context, p *player, n *nodeModel, c *api.Client, args [
 func serviceManifest(cluster, namespace string, boundary Value) []byte {
 	annotations := lb.AnnotationGlobal + `: "true"`
 	if boundary == Closed {
-		annotations += fmt.Sprintf(`, %s: "%s"`, lb.AnnotationOnlyClusters, cluster)
+		annotations += fmt.Sprintf(`, %s: "cluster=%s"`, lb.AnnotationOnlyClusters, cluster)
 	}
 	return fmt.Appendf(nil, `{apiVersion: v1, kind: Service, metadata: {name: web, namespace: %s, annotations: {%s}},
   spec: {selector: {app: web}, ports: [{name: http, port: 80, targetPort: 8080}]}}`, namespace, annotations)

@@ -29,7 +29,7 @@ var (
 	// stateFiles has the files that hold something that protects, or that outlives etcd.
 	stateFiles = []string{
 		"policies.json", "policies.json", "gateway-rows.json", "gateway-rows.json", "gateway-rows.json",
-		"gateway-objects.json", "gateway-objects.json", "cluster-drain.json", "boundaries.json",
+		"gateway-objects.json", "gateway-objects.json", "cluster-drain.json", "boundaries.json", "decided-boundaries.json",
 		"peers/_intent/intent.json", "peers/PEER/record.json", "incarnation",
 		"last-known/gateway", "last-known/cluster-OWN", "last-known/run",
 	}

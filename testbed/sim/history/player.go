@@ -286,10 +286,13 @@ func (p *player) recover() error {
 	return p.checkServed()
 }
 
-// giveUpLost removes a node's files, as status advises if no copy of the policies or of the
-// gateway objects is left. Until then, the node starts no pod, or takes no gateway object.
+// giveUpLost removes a node's files, as status advises if no copy of the policies, the
+// boundaries or the gateway objects is left. Until then, the node holds back what they protect.
 func (p *player) giveUpLost(n *nodeModel) error {
 	if err := p.giveUp(n, "policies.json", Policy, Consent); err != nil {
+		return err
+	}
+	if err := p.giveUp(n, "decided-boundaries.json", Boundary); err != nil {
 		return err
 	}
 	return p.giveUp(n, "gateway-objects.json", Control)

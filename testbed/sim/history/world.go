@@ -142,7 +142,7 @@ var kinds = map[Kind]kindRules{
 	Control: {
 		initial: Open, access: true, exact: true, excuse: problem.Gateway, files: []string{"gateway", "incarnation"},
 	},
-	Boundary: {initial: Open, access: true, files: []string{"boundaries", "last-known", "incarnation"}},
+	Boundary: {initial: Open, access: true, files: []string{"decided-boundaries"}},
 	Drain:    {initial: Open, exact: true, files: []string{"drain"}},
 	Consent:  {initial: Closed, access: true, exact: true, excuse: problem.Policy, files: []string{"polic"}},
 	Link:     {initial: Open, access: true, files: []string{"peers"}},
