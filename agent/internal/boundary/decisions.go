@@ -10,8 +10,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/cilium/statedb"
-
 	"causeway/agent/internal/statefile"
 	"causeway/clustermesh/table"
 	"causeway/internal/problem"
@@ -21,13 +19,8 @@ import (
 	"causeway/lb"
 )
 
-const (
-	// decisionsPrefix is beside the Services' access controls, which the same nodes write.
-	decisionsPrefix = kvstore.PrivatePrefix + "gateway/boundaries/"
-	// adoptedVersion is that of a boundary that was found in a Service. Any command overrides it.
-	adoptedVersion = 1
-	adoptRetry     = time.Second
-)
+// decisionsPrefix is beside the Services' access controls, which the same nodes write.
+const decisionsPrefix = kvstore.PrivatePrefix + "gateway/boundaries/"
 
 // DecisionsConfig holds the dependencies of Decisions.
 type DecisionsConfig struct {
@@ -136,48 +129,13 @@ func (d *Decisions) Record(ctx context.Context, selectors map[lb.Name]lb.Cluster
 }
 
 func recordError(err error) error {
-	return fmt.Errorf("%w; the Services are changed, but not their boundaries, so repeat the command", err)
+	return fmt.Errorf("%w; the Services are changed, but may keep their earlier boundaries: see clustermesh status", err)
 }
 
 // Run follows etcd, and writes back what it lacks, until ctx is done.
 func (d *Decisions) Run(ctx context.Context) error {
 	d.set.Run(ctx)
 	return nil
-}
-
-// Adopt adds the boundaries that no command has recorded, such as those of restored
-// Services, until ctx is done.
-func (d *Decisions) Adopt(ctx context.Context) error {
-	found := map[string]durable.Entry{}
-	collect := func(_ statedb.ReadTxn, s lb.Service, gone bool) error {
-		if s.Cluster != d.cfg.Cluster {
-			return nil
-		}
-
-		delete(found, s.Name.String())
-		if selector := lb.OnlyClusters(s.Annotations); selector != "" && !gone {
-			found[s.Name.String()] = durable.Entry{Value: []byte(selector), Version: adoptedVersion}
-		}
-		return nil
-	}
-
-	unwritten := false
-	step := func(statedb.ReadTxn) (retryAt time.Time, _ error) {
-		known, _ := d.set.Current()
-		maps.DeleteFunc(found, func(key string, _ durable.Entry) bool { return known.Entries[key].Version != 0 })
-		if len(found) > 0 {
-			d.set.Restore(durable.Copy{Entries: found})
-			found = map[string]durable.Entry{}
-			unwritten = true
-		}
-
-		if unwritten && d.set.WriteBack(ctx) != nil {
-			return time.Now().Add(adoptRetry), nil
-		}
-		unwritten = false
-		return retryAt, nil
-	}
-	return table.NewFollow(d.cfg.Tables, table.Each(d.cfg.Tables.Services, collect)).Run(ctx, step)
 }
 
 // Problems describes the boundaries that are unknown, or that their Services lack.
@@ -192,15 +150,20 @@ func (d *Decisions) Problems() (all problem.List) {
 		return problem.List{problem.New(problem.Boundary, "etcd lacks boundaries that this node has, and rejects them: %v", err)}
 	}
 
-	known, _ := d.set.Current()
+	known, state := d.set.Current()
+	if d.incomplete && !state.IsListed() {
+		return problem.List{problem.New(problem.Boundary, "the Services that only peers declare have no backends here until "+
+			"this node has read the boundaries from etcd, because %s is damaged or outdated", d.cfg.File)}
+	}
+
 	selectors := selectorsOf(known)
 	read := d.cfg.Tables.DB.ReadTxn()
 	byText := func(a, b lb.Name) int { return strings.Compare(a.String(), b.String()) }
 	for _, name := range slices.SortedFunc(maps.Keys(selectors), byText) {
 		local := lb.ServiceView{Declared: d.cfg.Tables.ServicesNamed(read, name)}.Of(d.cfg.Cluster)
 		if len(all) < maxProblems && (local == nil || lb.OnlyClusters(local.Annotations) != selectors[name]) {
-			all = append(all, problem.New(problem.Boundary, "service %s keeps the boundary %q, but etcd has lost the "+
-				"version of the Service that set it: apply the Service again, with or without %s",
+			all = append(all, problem.New(problem.Boundary, "service %s keeps the boundary %q, which the stored "+
+				"Service lacks, as after a loss of etcd: apply the Service again, with or without %s",
 				name, selectors[name], lb.AnnotationOnlyClusters).About(problem.Service, name))
 		}
 	}

@@ -100,3 +100,27 @@ func TestLostBoundariesCloseThePeersServices(t *testing.T) {
 		n.expect(t, "after a restore", "area=eu", "")
 	})
 }
+
+func TestOnlyAStoredServiceBringsBackALiftedBoundary(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		store := fake.NewMemory()
+		n := startBoundedNode(t, store, filepath.Join(t.TempDir(), "boundaries.json"))
+		service := tabletest.Shop("east", 1, "100.64.64.1")
+		for _, selector := range []lb.ClusterSelector{"area=eu", ""} {
+			if err := n.Boundaries.Record(t.Context(), map[lb.Name]lb.ClusterSelector{service.Name: selector}); err != nil {
+				t.Fatal(err)
+			}
+		}
+
+		service.Annotations = map[string]string{lb.AnnotationOnlyClusters: "area=eu"}
+		tabletest.Put(t, n.Tables, n.Tables.Services, service)
+		n.expect(t, "while the tables lag", "", "")
+
+		service.Annotations = map[string]string{lb.AnnotationOnlyClusters: "area=uk"}
+		if err := store.Put(t.Context(), lb.ServiceKey("east", service.Name), lb.EncodeService(service)); err != nil {
+			t.Fatal(err)
+		}
+		tabletest.Put(t, n.Tables, n.Tables.Services, service)
+		n.expect(t, "after a restore", "area=uk", "")
+	})
+}
