@@ -69,6 +69,7 @@ func (fd Finder) Closures(ctx context.Context, o options.Options, mesh MeshState
 	add(fd.controlClosures(ctx, o))
 	add(fd.audienceClosures(ctx))
 	add(fd.annotationClosures(ctx))
+	add(fd.primaryClosures(ctx, mesh))
 	add(fd.sliceClosures(ctx))
 	add(fd.ingressClosures(ctx, o))
 	add(fd.workloadAPIClosures(ctx, o))

@@ -53,13 +53,16 @@ func (fd Finder) controlClosures(ctx context.Context, o options.Options) (lines 
 			"delete those that you do not want", accesscontrols.Describe(all)))
 	}
 
+	rejected, rejectedErr := fd.rejectedEnvoyClosures(ctx, all)
+	lines = append(lines, rejected...)
+
 	guarded := slices.DeleteFunc(all, func(r gateway.Restriction) bool { return !r.GuardsPods })
 	if len(guarded) > 0 {
 		lines = append(lines, fmt.Sprintf("the pods of these ports will refuse the clients that have not authenticated, "+
 			"also through other Services and routes: %s; after the upgrade, list their scrapers in directClients",
 			accesscontrols.Describe(guarded)))
 	}
-	return lines, err
+	return lines, errors.Join(err, rejectedErr)
 }
 
 // audienceClosures names the RoutePolicies that have relied on 0.6.0's default, which was any audience.
@@ -171,7 +174,7 @@ func (fd Finder) ingressClosures(ctx context.Context, o options.Options) (lines 
 	err = checker.EachServed(kinds.Named(routing.KindIngress), func(object rollback.Object) {
 		var i networkingv1.Ingress
 		if runtime.DefaultUnstructuredConverter.FromUnstructured(object, &i) == nil {
-			lines = slices.Concat(lines, defaultBackendClosure(&i), unreadClosure(&i, services))
+			lines = slices.Concat(lines, defaultBackendClosure(&i), unreadClosure(&i, services), pathClosure(&i))
 		}
 	})
 	return lines, errors.Join(servicesErr, err)

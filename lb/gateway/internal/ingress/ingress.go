@@ -130,7 +130,7 @@ type translation struct {
 // Translate returns the rules and settings of an Ingress.
 func Translate(ing *networkingv1.Ingress, options Options) Result {
 	t := &translation{Ingress: ing, Options: options, read: map[string]bool{}, inTLS: hostsOf(ing.Spec.TLS)}
-	t.cilium = t.CiliumClass || (t.hasPrefix(cilium, ciliumOld) && !t.hasPrefix(nginx))
+	t.cilium = t.isForCilium()
 	t.id = routing.ID{Kind: routing.KindIngress, Namespace: ing.Namespace, Name: ing.Name}
 	t.LoadBalancer, t.Hosts = t.loadBalancer(), ruleHosts(ing)
 	s := t.settings()
@@ -222,4 +222,9 @@ func (t *translation) backend(ref networkingv1.IngressBackend, s *settings) []ro
 	}
 	b.Balancing = s.balancing
 	return []routing.Backend{b}
+}
+
+// isForCilium reports whether the Ingress was written for Cilium rather than for ingress-nginx.
+func (t *translation) isForCilium() bool {
+	return t.CiliumClass || (t.hasPrefix(cilium, ciliumOld) && !t.hasPrefix(nginx))
 }

@@ -37,3 +37,20 @@ func UnreadEffects(ing *networkingv1.Ingress, services map[lb.Name]map[string]st
 	}
 	return "", s.redirectAll
 }
+
+// InvalidPath returns a path whose requests get 503, or "". 0.6.0 passes them to other rules.
+func InvalidPath(ing *networkingv1.Ingress, o Options) string {
+	t := &translation{Ingress: ing, Options: o, read: map[string]bool{}}
+	t.cilium = t.isForCilium()
+	s := &settings{regex: t.flag(t.get(nginx+"use-regex"), false, false)}
+	t.rewrites(s)
+
+	for _, site := range t.sites() {
+		for _, p := range site.paths {
+			if _, valid := t.match(p, s, s.rewrites(site.paths)); !valid {
+				return p.Path
+			}
+		}
+	}
+	return ""
+}
