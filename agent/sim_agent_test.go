@@ -354,7 +354,7 @@ func (a *simAgent) startReconcilers(ctx context.Context, r *runner) error {
 	})
 
 	addReconciler(p, r, "endpoints", t.Endpoints, maySlow(m, "endpoints", k.endpointMap()), configureEndpoints)
-	addReconciler(p, r, "frontends", t.Frontends, reconcile.Chain[lb.Frontend]{services.TargetsFirst{Tables: t}, k.frontendMap()}, nil)
+	addReconciler(p, r, "frontends", t.Frontends, reconcile.Chain[lb.Frontend]{services.TargetsFirst{Tables: t}, k.frontendMap(targets)}, nil)
 	p.addTargets(r, maySlow(m, "targets", targets), targets)
 	addReconciler(p, r, "publications", t.Publications, maySlow(m, "publications", &clustermesh.Publisher{Store: a.etcd, Node: a.node.info}), nil)
 	return nil

@@ -187,12 +187,31 @@ func (k *simKernel) endpointMap() reconcile.Target[identity.Endpoint] {
 	}
 }
 
-func (k *simKernel) frontendMap() reconcile.Target[lb.Frontend] {
-	return &simMap[lb.FrontendKey, lb.Frontend]{
+// simFrontends stands in for datapath.FrontendMap.
+type simFrontends struct {
+	*simMap[lb.FrontendKey, lb.Frontend]
+	targets simTargets
+}
+
+// Update removes the excluded targets of the previous agent, to which other frontends lead too.
+func (m simFrontends) Update(ctx context.Context, f lb.Frontend) error {
+	if f.Excluded != "" {
+		_ = m.targets.write(func() { // It cannot fail.
+			maps.DeleteFunc(m.targets.entries, func(key lb.TargetKey, t lb.Target) bool {
+				return t.Port == f.ServicePort && f.Excluded.Has(t.ClusterID) && !m.targets.updated[key]
+			})
+		})
+	}
+	return m.simMap.Update(ctx, f)
+}
+
+func (k *simKernel) frontendMap(targets simTargets) simFrontends {
+	frontends := &simMap[lb.FrontendKey, lb.Frontend]{
 		kernel: k, entries: k.frontends,
 		key:   func(f lb.Frontend) lb.FrontendKey { return f.FrontendKey },
 		owner: func(f lb.Frontend) identity.ClusterID { return identity.ClusterID(f.ClusterID) },
 	}
+	return simFrontends{frontends, targets}
 }
 
 func (k *simKernel) targetMap() simTargets {

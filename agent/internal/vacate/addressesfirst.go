@@ -34,8 +34,8 @@ func (w AddressesFirst) Update(ctx context.Context, target lb.Target) error {
 		return err
 	}
 
-	// A connection would be accepted by any pod that has the IP, now or later.
-	if !hasEntry && w.Guard.matchesAnyPod(target) && !w.Programmed(target) {
+	// A connection could be accepted by another pod that has the IP, now or later.
+	if !hasEntry && w.Guard.matchesOtherPods(target) && !w.Programmed(target) {
 		return errNoEntry
 	}
 
@@ -64,10 +64,17 @@ func (g *Guard) mayBeObsolete(target lb.Target) bool {
 	return len(g.backendsOf(g.cfg.Tables.DB.ReadTxn(), target)) == 0
 }
 
-// matchesAnyPod reports whether a target lacks an entry that it needs, and the kernel has one
-// for its node's CIDR, as the previous agent may have left it.
-func (g *Guard) matchesAnyPod(target lb.Target) bool {
-	return g.cfg.Addresses.HasOnlyCIDR(target.Address) && g.needsEntry(g.cfg.Tables.DB.ReadTxn(), target)
+// matchesOtherPods reports whether the kernel has an entry for a target that may not be its pod's:
+// that of its node's CIDR, or one from the previous agent. The tables must have no entry for it.
+func (g *Guard) matchesOtherPods(target lb.Target) bool {
+	read := g.cfg.Tables.DB.ReadTxn()
+	addresses := g.cfg.Addresses
+	if addresses.HasOnlyCIDR(target.Address) {
+		return g.needsEntry(read, target)
+	}
+
+	prefix := netip.PrefixFrom(target.Address, target.Address.BitLen())
+	return addresses.Inherits(prefix) && addresses.Displaces(prefix, identity.Unknown) && g.isPod(read, target)
 }
 
 // awaitRow returns once the reconciler of addresses has passed a row to the guard. It reports

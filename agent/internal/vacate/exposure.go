@@ -94,9 +94,10 @@ func (g *Guard) awaitsCensus(read statedb.ReadTxn, cidr identity.Address, patien
 // needsEntry reports whether a target is a pod that is served only with an address entry.
 // In chained mode, this cluster's pods may run without being attached.
 func (g *Guard) needsEntry(read statedb.ReadTxn, target lb.Target) bool {
-	if target.Local && g.cfg.Chained {
-		return false
-	}
+	return !(target.Local && g.cfg.Chained) && g.isPod(read, target)
+}
+
+func (g *Guard) isPod(read statedb.ReadTxn, target lb.Target) bool {
 	return slices.ContainsFunc(g.backendsOf(read, target), func(b lb.Backend) bool { return b.Endpoint != "" })
 }
 

@@ -49,6 +49,8 @@ type AddressMap interface {
 	Has(netip.Prefix) bool
 	// HasOnlyCIDR reports whether an IP has no entry, but is in that of another node's CIDR.
 	HasOnlyCIDR(netip.Addr) bool
+	// Inherits reports whether a prefix has an entry of the previous agent that no row has confirmed.
+	Inherits(netip.Prefix) bool
 }
 
 // Inherited is the kernel's backends from the previous agent that no row has confirmed.

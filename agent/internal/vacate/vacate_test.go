@@ -33,8 +33,8 @@ type node struct {
 	tables *table.Tables
 	guard  *Guard
 
-	identity                                           atomic.Uint32
-	inherited, behind, stuck, fenced, derived, hasCIDR atomic.Bool
+	identity                                                          atomic.Uint32
+	inherited, behind, stuck, fenced, derived, hasCIDR, inheritsEntry atomic.Bool
 	// unblock lets flushes return.
 	unblock func()
 }
@@ -84,6 +84,8 @@ func (n *node) Displaces(_ netip.Prefix, id identity.Number) bool {
 func (n *node) Has(netip.Prefix) bool { return n.identity.Load() != 0 }
 
 func (n *node) HasOnlyCIDR(netip.Addr) bool { return n.hasCIDR.Load() && n.identity.Load() == 0 }
+
+func (n *node) Inherits(netip.Prefix) bool { return n.inheritsEntry.Load() }
 
 func (n *node) InheritedIn(netip.Prefix) []netip.Addr { return nil }
 
@@ -444,6 +446,22 @@ func TestAShareIsNotProgrammedAfterItsBackendLeft(t *testing.T) {
 
 		if n.admits(shares[0]) || !n.admits(shares[1]) {
 			t.Errorf("programmed: the share that left: %t, and the other: %t", n.admits(shares[0]), n.admits(shares[1]))
+		}
+	})
+}
+
+func TestAPodIsNotProgrammedBesideAnUnconfirmedEntry(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		listed := backend
+		listed.Endpoint = "shop/cart"
+		n := start(t)
+		tabletest.Put(t, n.tables, n.tables.Backends, listed)
+
+		for _, inherited := range []bool{true, false} {
+			n.inheritsEntry.Store(inherited)
+			if n.admits(targetOf(listed)) == inherited {
+				t.Errorf("with an inherited entry: %t, the target is programmed: %t", inherited, inherited)
+			}
 		}
 	})
 }
