@@ -225,6 +225,19 @@ func TestPoliciesAndFlowsSeeTheBackendOfAPacket(t *testing.T) {
 	n.dropsSYN(t, "a denied backend", p.ns, n.openService(81, nil, stranger.addr()), datapath.DropPolicy)
 }
 
+// A backend with translations of its own once took its reply to a neighbor for one to itself.
+func TestTranslatedClientServesANeighbor(t *testing.T) {
+	t.Parallel()
+	n := newMesh(t, options{}, 1).nodes[0]
+	p := n.addPod(300).serveIdentify()
+	backend := n.addPod(301).serveIdentify()
+	n.isolate(backend.row, datapath.PolicyScope{}, policy.Pod, p)
+
+	_, own := backend.client().ask(t, "tcp", n.openService(80, nil, p.addr()))
+	defer own.Close()
+	p.client().wantServed(t, n.openService(81, nil, backend.addr()), backend.addr(), p.addr())
+}
+
 // The pod's socket does not show who has opened the connection.
 func TestTranslatedConnectionOutlivesTheFirstPolicy(t *testing.T) {
 	n := newMesh(t, options{}, 1).nodes[0]

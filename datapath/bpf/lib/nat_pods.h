@@ -69,7 +69,8 @@ static __always_inline enum pod_nat pod_nat_direct(struct nat_work *work)
 	return POD_NAT_UNCHANGED;
 }
 
-/* Finds the translation of a pod's reply to itself. */
+/* Finds the translation of a pod's reply to itself. Its reply to another pod of the node has an
+ * entry too, but must keep its source until the policies of both have seen it. */
 static __always_inline bool pod_nat_hairpin(struct nat_work *work)
 {
 	struct nat *reverse;
@@ -77,7 +78,7 @@ static __always_inline bool pod_nat_hairpin(struct nat_work *work)
 	work->to = work->packet.tuple;
 	work->to.cluster = NAT_POD_REPLIES;
 	reverse = nat_lookup(&work->to);
-	if (!reverse || is_syn(&work->packet))
+	if (!reverse || is_syn(&work->packet) || !ip_addr_equal(&reverse->to.dst, &work->packet.tuple.src))
 		return false;
 	nat_touch(reverse, &work->packet, false);
 	work->to = reverse->to;
