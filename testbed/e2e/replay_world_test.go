@@ -210,7 +210,9 @@ func (w *bedWorld) Observe(n recorded.Node) recorded.Observation {
 	}
 
 	for namespace, pod := range w.pods[n] {
-		add(recorded.Policy, namespace, recorded.OpenIf(w.responds(n, pod, "8080")))
+		// A password closes the pod's port too. Only a policy drops the packets to another one.
+		open := w.responds(n, pod, "8080") || w.curl(n, pod, "8081") == curlRefused
+		add(recorded.Policy, namespace, recorded.OpenIf(open))
 	}
 	if policies, err := w.clients[n].PolicyStatus(ctx); err == nil {
 		for _, peer := range recorded.Clusters[1:] {
@@ -222,7 +224,15 @@ func (w *bedWorld) Observe(n recorded.Node) recorded.Observation {
 
 // responds reports whether a node's client gets a page without credentials.
 func (w *bedWorld) responds(n recorded.Node, ip netip.Addr, port string) bool {
+	return w.curl(n, ip, port) == 0
+}
+
+// curlRefused is curl's exit code for a connection that is refused.
+const curlRefused = 7
+
+// curl returns the exit code of a request from a node's client.
+func (w *bedWorld) curl(n recorded.Node, ip netip.Addr, port string) int {
 	_, code := run(w.T, w.bed, n.Cluster+"/pod:client-"+n.Name,
 		"curl", "-sf", "--noproxy", "*", "--connect-timeout", "0.5", "-m", "5", "http://"+ip.String()+":"+port)
-	return code == 0
+	return code
 }
